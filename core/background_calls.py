@@ -51,14 +51,19 @@ class OutputGate:
     error: QuorateError | None = None
     """Set if the commit has failed. What the gate held back must then not be sent."""
     has_running_turn = False
-    """Whether a turn runs behind the gate. Unrelated tasks may inherit a turn's context, so a
-    failed gate refuses new writes only for that long."""
+    is_last = False
+    """Whether the agent's later turns must commit alone."""
 
     def __init__(self) -> None:
         self.sealed = asyncio.Event()
         """Setting it starts the commit, which then takes no more writes."""
         self.ended = asyncio.Event()
         self.on_ended: list[Callable[[], object]] = []
+
+    @property
+    def is_active(self) -> bool:
+        """Whether new output must pass the gate. Tasks inherit it, and may outlive their turn."""
+        return self.has_running_turn or not self.ended.is_set()
 
     async def flush(self) -> None:
         """Start the commit now, and wait until it has succeeded or failed."""
@@ -67,7 +72,7 @@ class OutputGate:
 
     async def enter(self) -> None:
         """Like `flush`, but raise `NotCommitted` if the commit fails."""
-        if self.has_running_turn or not self.ended.is_set():
+        if self.is_active:
             await self.flush()
             if self.error is not None:
                 raise copy(self.error)

@@ -23,6 +23,9 @@ TELL_KEPT_S: Final = 30.0
 PATIENT: Final = "patient"
 """The option of a background ask without a timeout. It must start within the default timeout, and
 then has as long again to finish."""
+HELD: Final = "held"
+"""The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
+because it arrives in a burst that its sender did not cause."""
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
 

@@ -39,6 +39,8 @@ class Turn:
     buffer: Writes | None = None
     gate: OutputGate | None = None
     """The commit of earlier turns that was pending when this turn started."""
+    held_by: OutputGate | None = None
+    """The shared commit that was pending when this turn closed. Its tasks' reads wait for it."""
     # Subscripted factories would slow every turn.
     marks: list[Mark] = field(default_factory=list)
     on_closed: list[Callable[[], object]] = field(default_factory=list)

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Generator
 from typing import Any, Final, Self
 
+from quorate.core.background_calls import wait_for_earlier_turns
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.errors import QuorateError, Timeout, UsageError
 from quorate.core.group.guard_and_barrier_rows import check_name, check_number
@@ -135,6 +136,7 @@ class Budget:
         if self._begun:
             raise UsageError("this budget was taken already: call take() for another")
         self._begun = True
+        await wait_for_earlier_turns()
         self._paid = await self._limit._take(self._size, self._seconds, self._wait)  # pyright: ignore[reportPrivateUsage]
 
     def __await__(self) -> Generator[Any, None, None]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from contextvars import Context
 from copy import copy
 from dataclasses import dataclass, field
@@ -43,7 +44,7 @@ from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.yielding import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
 from quorate.hosts.model.classes import AgentClass, Method
-from quorate.hosts.model.envelope import decode_call, isolated_answer
+from quorate.hosts.model.envelope import decode_call, error_of, error_parts, isolated_answer
 from quorate.hosts.model.failures import as_agent_error, text_of
 from quorate.hosts.model.fence import Fence
 from quorate.hosts.model.generators import STREAM
@@ -147,6 +148,8 @@ class Activation:
     """Whether a failure of this activation is the agent's fault, and not the cluster's."""
     turn: Turn | None = None
     """The exclusive turn that runs now, or else the last one that waits for `pending`."""
+    commits_alone: bool = False
+    """Whether it has stopped sharing commits, because it tells a bounded mailbox."""
     pending: SharedCommit | None = None
     last_commit: LastCommit = NO_COMMIT
     shared_turns: dict[Turn, asyncio.Task[None]] = field(
@@ -497,7 +500,7 @@ class Activation:
             turn.until = began + limit_s
         if marks:
             turn.marks = marks
-        if self.pending is not None and may_share(self, message):
+        if self.pending is not None and is_ordinary_call(self, message):
             turn.gate, self.pending.has_running_turn = self.pending, True
             self.state.begin(turn).earlier = self.pending.buffer
             background.set(turn.gate)
@@ -668,7 +671,7 @@ class Activation:
         """Add a turn's writes to a shared commit, or return False once it can commit alone."""
         buffer, consent = self.state.begin(turn), self.cls.cls.share_commits
         buffer.done = True
-        is_plain = may_share(self, turn.message) and not turn.marks
+        is_plain = is_ordinary_call(self, turn.message) and not turn.marks
         is_allowed = is_plain and (not buffer.strong if consent is None else consent)
         if (pending := self.pending) is not None:
             is_open = is_allowed and self.holds and not pending.sealed.is_set()
@@ -676,7 +679,7 @@ class Activation:
                 pending.buffer.absorb(buffer)
                 return True
             await pending.enter()
-        if is_allowed and self.state.can_share(buffer, None):
+        if is_allowed and not self.commits_alone and self.state.can_share(buffer, None):
             self.pending = SharedCommit(self, turn)
             self.pending.buffer.absorb(buffer)
         return self.pending is not None
@@ -950,7 +953,7 @@ class Activation:
         }
 
 
-def may_share(activation: Activation, message: Message) -> bool:
+def is_ordinary_call(activation: Activation, message: Message) -> bool:
     """Return whether a message is an ordinary call, whose turn may overlap with a commit."""
     method, options = activation.cls.methods.get(message.method), message.options or {}
     if message.work is not None or method is None or method.durable is not None:
@@ -986,9 +989,13 @@ class SharedCommit(OutputGate):
         self._timer = loop.call_later(last.delay_s, self.sealed.set)
         self.task = start_task(loop, self._commit(), context=Context())
 
-    def hold(self, turn: Turn, ok: bool, value: object) -> None:
+    def hold(self, turn: Turn, ok: bool, value: Any) -> None:
         """Keep the outcome of a turn until the commit has ended."""
-        turn.committing = True
+        turn.committing, turn.held_by = True, self
+        # Later turns could change a remote reply. `Malformed` must keep its class for `_end`.
+        if turn.message.origin and turn.message.kind == "ask" and not isinstance(value, Malformed):
+            with suppress(QuorateError):  # the reply reports a result that cannot be encoded
+                value = isolated_answer(value, "") if ok else error_of(error_parts(value))
         self.outcomes[turn] = ok, value
         self.request_ids.add((turn.message.options or {}).get("request_id"))
         if turn.message.deadline > self.turn.message.deadline:
@@ -1018,6 +1025,7 @@ class SharedCommit(OutputGate):
         if self.ended.is_set():
             return
         activation = self._activation
+        activation.commits_alone = self.is_last
         self._timer.cancel()
         self.ended.set()
         if error is None:

@@ -20,7 +20,7 @@ from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.envelope import MAILBOX_IS_FULL
-from quorate.hosts.model.message import PATIENT, WAITING_BYTES_MAX, Message
+from quorate.hosts.model.message import HELD, PATIENT, WAITING_BYTES_MAX, Message
 from quorate.hosts.model.turn import Turn
 
 STANDING_S: Final = 0.05
@@ -195,13 +195,13 @@ class Mailbox:
             self._recount(message.came_at)
         if len(self.queue) < self.capacity:
             return 0
-        if is_limited and message.kind != "call":
-            raise self._refuse(f"mailbox_messages_max is {self.capacity}")
+        if is_limited and message.kind != "call" and HELD not in (message.options or ()):
+            raise self.refuse(f"mailbox_messages_max is {self.capacity}")
         # An ask of this host would take the same memory if it waited anywhere else.
         if self._overflow_bytes >= WAITING_BYTES_MAX and (message.origin or message.kind == "tell"):
             if is_ask and not self._owner.anonymous:
                 raise Moved("the mailbox is full", epoch=MAILBOX_IS_FULL)
-            raise self._refuse(f"with over {WAITING_BYTES_MAX} bytes")
+            raise self.refuse(f"with over {WAITING_BYTES_MAX} bytes")
         return message.size_bytes()
 
     def _recount(self, now: float) -> None:
@@ -215,7 +215,8 @@ class Mailbox:
             self.queue.append(message)
         self._overflow_bytes = sum(message.size_bytes() for message in waiting[self.capacity :])
 
-    def _refuse(self, limit: str) -> MailboxFull:
+    def refuse(self, limit: str) -> MailboxFull:
+        """Count a refusal, and return its error."""
         self._owner.host.mailboxes.refused += 1
         return MailboxFull(
             f"the mailbox of agent {self._owner.name!r} is full ({len(self.queue)} messages "

@@ -39,7 +39,7 @@ from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.message import TELL_KEPT_S, Message, Sender
+from quorate.hosts.model.message import HELD, TELL_KEPT_S, Message, Sender
 from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class Calls:
         self._slow, self._checked = classes.slow, classes.checked
         self._on_dead = dead_letters.add
         self._deadlines = context.group.deadlines
-        self._own_loop = context.group.own_loop
+        self._loop, self._own_loop = context.loop, context.group.own_loop
         self._host_id = context.host_id
         self._program = Sender(context.host_id)
         self._timeout_s = context.settings.timeout_s
@@ -91,6 +91,8 @@ class Calls:
         self.breakers = Breakers()
         self._left: dict[tuple[str, int], int] = {}
         """(agent, epoch) that moved away from this host -> the epoch of its next placement."""
+        self._burst: dict[str, int] = {}
+        """Local agent -> the tells that were held for it in this iteration of the event loop."""
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
         self.finder = MessageRouter(
@@ -260,7 +262,8 @@ class Calls:
         if turn is None:
             message.sender = self._program
         else:
-            activation, message.gate = turn.activation, turn.gate
+            activation = turn.activation
+            message.gate = turn.gate if turn.gate and turn.gate.is_active else None
             message.sender = Sender(self._host_id, activation.name, activation.epoch)
             if not activation.holds:
                 raise Fenced(
@@ -300,11 +303,25 @@ class Calls:
         if message.future is not None:
             gate.sealed.set()
             message.future.add_done_callback(retrieve_error)  # a lost turn does not await it
+        elif (cls := self._methods.class_of(message.target)) is None or cls.limits_mailbox:
+            # Only a tell that is sent at once can respect the limit, so the sender stops sharing.
+            gate.is_last |= cls is not None
+            gate.sealed.set()
+            self._admit_held(message.target, message)
         if gate.ended.is_set():
             release()
         else:
             gate.on_ended.append(release)
         return True
+
+    def _admit_held(self, target: str, message: OutgoingMessage) -> None:
+        """Promise a held tell room. Raises `MailboxFull` if even an empty mailbox had none."""
+        if (receiver := self._live.get(target)) is not None:
+            self._burst[target] = self._burst.get(target, 0) + 1
+            self._loop.call_soon(self._burst.clear)
+            if self._burst[target] > (capacity := receiver.mailbox.capacity):
+                raise receiver.mailbox.refuse(f"{capacity} more about to arrive")
+        message.options = {**(message.options or {}), HELD: True}
 
     def _send(self, target: str, message: OutgoingMessage) -> None:
         if message.gate is not None and self._hold(message, self._send_deferred):

@@ -289,7 +289,7 @@ class GuaranteedSender:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
-        if gate := turn and turn.gate:
+        if gate := turn.gate if turn and turn.gate and turn.gate.is_active else None:
             gate.sealed.set()  # the turn must not join a commit that could drop this message
         self._put(_PendingTell(target, method, body, sent, sender, retry, gate=gate))
 
@@ -381,10 +381,7 @@ class GuaranteedSender:
         tracing.clear()  # each message has its own trace context
         line = self._lines[key]
         while line:
-            if gate := line[0].gate:
-                await gate.flush()
-            if not (gate and gate.error):
-                await self._until_acknowledged(line[0])
+            await self._until_acknowledged(line[0])
             self._waiting_bytes -= len(line.popleft().body) + MESSAGE_BYTES
             self._waiting -= 1
         del self._lines[key]
@@ -394,12 +391,14 @@ class GuaranteedSender:
             call = letter.target, letter.method, *wire.decode_call(letter.body)
             return self._ask(*call, options, self._sender(letter.sender))
 
-        error = await self._acknowledging.deliver(
+        if gate := letter.gate:
+            await gate.flush()
+        error = (gate and gate.error) or await self._acknowledging.deliver(
             send, letter.target, letter.options, letter.retry, letter.sent_at
         )
         if error is not None:
             who = letter.sender or f"host {self._context.host_id}"
-            id_ = self._keep_dead(letter, who, str(error))
+            id_ = self._keep_dead(letter._replace(gate=None), who, str(error))
             text = f"tell {letter.method} to agent {letter.target!r} was dead-lettered as {id_}"
             self._group.failures.failed("messages", text, error)
 

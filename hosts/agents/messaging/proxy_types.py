@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from quorate.core.errors import Timeout
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.value_checks import are_simple
-from quorate.hosts.model.classes import Method
+from quorate.hosts.model.classes import AgentClass, Method
 from quorate.hosts.model.former_names import common_name
 from quorate.hosts.model.signatures import Signature
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quorate.core.errors import RunStarted
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.model.classes import Classes
+    from quorate.hosts.model.classes import AgentClass, Classes
 
 KNOWN: Final = "known"
 """The key of this information in the options."""
@@ -106,12 +106,15 @@ class LocalMethods:
 
     def find(self, target: str, method: str) -> Method | None:
         """Return the agent's method, or None if it is unknown here."""
-        activation = self._live.get(target)
-        cls = None if activation is None else activation.cls
-        if cls is None:
-            record = self._directory.peek(target)
-            cls = None if record is None else self._classes.get(record.kind)
+        cls = self.class_of(target)
         return None if cls is None else cls.methods.get(method)
+
+    def class_of(self, target: str) -> AgentClass | None:
+        """Return the agent's class, or None if it is unknown here."""
+        if (activation := self._live.get(target)) is not None:
+            return activation.cls
+        record = self._directory.peek(target)
+        return None if record is None else self._classes.get(record.kind)
 
     def check(
         self,

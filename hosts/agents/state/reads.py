@@ -22,6 +22,7 @@ from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
+from quorate.hosts.model.turn import current_turn
 from quorate.hosts.model.value_validation import loaded
 
 # --------------------------------------------------------------------------------------------------
@@ -57,6 +58,8 @@ class StateReads:
         until: float,
     ) -> View:
         """Read a key at the given level. Raises `Unavailable` or a subclass."""
+        if (turn := current_turn.get()) and turn.held_by:
+            await turn.held_by.ended.wait()
         progress = self._progress
         try:
             if progress.in_doubt and not progress.holder.degraded:
@@ -239,6 +242,8 @@ class StateListing:
         """See `AgentState.keys`. Raises `UsageError`."""
         if type(limit) is not int or not 1 <= limit <= KEYS_LIMIT_MAX_KEYS:
             raise UsageError(f"limit must be 1 to {KEYS_LIMIT_MAX_KEYS}, not {limit!r}")
+        if (turn := current_turn.get()) and turn.held_by:
+            await turn.held_by.ended.wait()
         keys = self._progress.keys
         wrote = self._written(buffer, keys.prefix + prefix, keys.prefix + after)
         gone = {key for key, alive in wrote.items() if not alive}

@@ -194,6 +194,7 @@ SENDS = {
     "job": lambda host, to: host.queue("jobs").put(1),
     "jobs": lambda host, to: host.queue("jobs").put_many([1]),
     "publish": lambda host, to: host.topic("news").publish("subject", 1),
+    "limit": lambda host, to: host.limit("rate", 10).take(),
     "kv.put": lambda host, to: host.kv.put("key", 1),
     "kv.update": lambda host, to: host.kv.update("key", lambda _: 1),
     "kv.increment": lambda host, to: host.kv.increment("key"),
@@ -211,7 +212,7 @@ async def test_a_turn_sends_only_if_the_earlier_turns_commit(monkeypatch, kind, 
         async def send(agent):
             if (sending := SENDS[kind](host, receiver)) is not None:
                 await sending
-                if kind in ("job", "jobs", "publish"):
+                if kind in ("job", "jobs", "publish", "limit"):
                     received.append(kind)
 
         actions["send"] = send
@@ -318,3 +319,106 @@ async def test_a_kept_receipt_is_filled_in_before_the_next_turn():
         agent = await cluster.hosts["a"].agents.start(KeepsReceipts, "keeper")
         tokens = await asyncio.gather(*(agent.write() for _ in range(10)))
         assert len(set(tokens)) == 10
+
+
+class Rejected(errors.Refused):
+    pass
+
+
+class Collector(Counter):
+    def __init__(self):
+        self.items = []
+
+    async def push(self, item):
+        self.items.append(item)
+        await self.add()
+        self.agents.get("receiver").tell.take(self.items)
+        if item == 2:
+            error = Rejected("as planned")
+            error.items = self.items
+            raise error
+        return self.items
+
+
+async def test_later_turns_do_not_change_held_replies_errors_or_tells():
+    async with started(Collector) as (host, _, cluster):
+        await host.agents.start(Receiver, "receiver", hints={"host": "a"})
+        push = cluster.hosts["b"].agents.get("counter").push
+        replies = await asyncio.gather(*map(push, range(4)), return_exceptions=True)
+        assert isinstance(replies[2], Rejected)
+        replies[2] = replies[2].items
+        assert replies == received == [[0], [0, 1], [0, 1, 2], [0, 1, 2, 3]]
+
+
+class Bounded(Receiver):
+    mailbox_messages_max = 10
+
+
+@pytest.mark.parametrize("home", ["a", "b"])
+@pytest.mark.parametrize(("turns", "tells", "pause_s"), [(50, 3, 0), (1, 30, 0.005)])
+async def test_held_tells_reach_a_bounded_mailbox(monkeypatch, home, turns, tells, pause_s):
+    async def send(agent):
+        for _ in range(tells):
+            receiver.tell.take()
+            await sleep(pause_s)
+
+    actions["send"] = send
+    async with started() as (_, counter, cluster):
+        await cluster.hosts[home].agents.start(Bounded, "receiver", hints={"host": home})
+        receiver = cluster.hosts["a"].agents.get("receiver")
+        delay_next_commit(monkeypatch)
+        await asyncio.gather(*map(counter.add, ["", *["send"] * turns]))
+        await sleep(2)
+        assert len(received) == turns * tells
+
+
+async def test_the_sender_of_held_tells_sees_a_full_mailbox():
+    async def send(agent):
+        with pytest.raises(errors.MailboxFull):
+            for number in range(30):
+                receiver.tell.take(number)
+
+    actions["send"] = send
+    async with started() as (host, counter, _):
+        receiver = await host.agents.start(Bounded, "receiver", hints={"host": "a"})
+        assert await outcomes(counter.add(), counter.add("send")) == [2, 3]
+        assert received == list(range(10))
+        assert host.runtime.agents.live["counter"].commits_alone
+
+
+async def test_a_task_outlives_a_lost_commit(monkeypatch):
+    async def later():
+        guaranteed = receiver.options(delivery="exactly_once")
+        guaranteed.tell.take("held")
+        await sleep(1)
+        receiver.tell.take("tell")
+        await receiver.take("ask")
+        guaranteed.tell.take("guaranteed")
+
+    async def spawn(agent):
+        agent.task = asyncio.create_task(later())
+
+    actions["spawn"] = spawn
+    async with started() as (host, counter, _):
+        receiver = await host.agents.start(Receiver, "receiver", hints={"host": "a"})
+        delay_next_commit(monkeypatch, errors.NoQuorum("lost"))
+        await outcomes(counter.add(), counter.add("spawn"))
+        await sleep(2)
+        (letter,) = host.agents.dead_letters()
+        await letter.retry()
+        await sleep(1)
+        assert received == ["tell", "ask", "guaranteed", "held"]
+
+
+@pytest.mark.parametrize(("read", "expected"), [("get", 1), ("keys", ["note"])])
+async def test_a_task_reads_the_writes_of_its_turn(read, expected):
+    tasks = []
+
+    async def spawn(agent):
+        await agent.state.put("note", 1)
+        tasks.append(asyncio.ensure_future(getattr(agent.state, read)("note")))
+
+    actions["spawn"] = spawn
+    async with started() as (_, counter, _):
+        await outcomes(counter.add("spawn"), counter.add("spawn"))
+        assert await outcomes(*tasks) == [expected] * 2
