@@ -374,20 +374,16 @@ class Calls:
             message.take(number, body)
 
     def on_error(self, id_: int, parts: list[Any]) -> None:
-        message = self._pending.get(id_)
-        if message is None:
-            return
-        self.forget(message)
-        message.fail(wire.error_of(parts))
+        if (message := self._pending.get(id_)) is not None:
+            self.forget(message)
+            message.fail(wire.error_of(parts))
 
     def on_moved(self, peer: str, id_: int, host: str, epoch: int) -> None:
         """Reroute an ask that reached a host where the agent no longer is."""
-        message = self._pending.get(id_)
-        if message is None:
-            return
-        self._counts["moved"] += 1
-        self.forget(message)
-        self.finder.came_back(message.target, message, peer, (host, epoch))
+        if (message := self._pending.get(id_)) is not None:
+            self._counts["moved"] += 1
+            self.forget(message)
+            self.finder.came_back(message.target, message, peer, (host, epoch))
 
     def on_returned(self, peer: str, host: str, epoch: int, parts: wire.Envelope) -> None:
         """Reroute a tell that a host returned unhandled."""

@@ -255,14 +255,10 @@ class StateListing:
             found.update(
                 keys.own(key) for key in page if key not in gone and not keys.is_hidden(key)
             )
-            if len(page) < asked or self._enough(found, page[-1], limit):
+            # Stop once no later key can be among the first `limit`.
+            if len(page) < asked or sum(keys.prefix + key <= page[-1] for key in found) >= limit:
                 return heapq.nsmallest(limit, found)
             low = page[-1]
-
-    def _enough(self, found: set[str], last: str, limit: int) -> bool:
-        """Return whether no key after `last` can be among the first `limit`."""
-        own = self._progress.keys.own(last)
-        return sum(key <= own for key in found) >= limit
 
     async def _page(self, prefix: str, after: str, limit: int, until: float) -> list[str]:
         if self._progress.is_home or self._progress.holder.degraded:
