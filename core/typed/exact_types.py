@@ -134,4 +134,6 @@ def _field_hints(kind: Any, outer: tuple[type[Any], ...]) -> dict[str, Hint]:
     has_setter = any(isdatadescriptor(item) and not ismemberdescriptor(item) for item in defaults)
     if has_setter or any(hasattr(owner, "__pydantic_validator__") for owner in (*outer, kind)):
         raise TypeError("a descriptor or Pydantic builds the dataclass")
+    if not all(field.init for field in fields(kind)):
+        raise TypeError("msgspec omits a field whose value is only on the class")
     return {name: hints[name] for name in names}

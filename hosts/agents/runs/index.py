@@ -177,6 +177,10 @@ class RunIndex:
 
     # --- keeping up -------------------------------------------------------------------------------
 
+    @property
+    def is_complete(self) -> bool:
+        return self._covers_ended and self._build_from is None
+
     def update(self, *, ended: bool) -> Iterator[None]:
         """Take in all that this host has applied, yielding after each slice of the work.
 

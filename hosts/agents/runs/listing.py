@@ -130,6 +130,13 @@ class Listing:
         await refresh_positions(self._group, page)
         return page
 
+    def may_be_long(self) -> bool:
+        """Return whether a page may need a search of many runs, or a new index of them."""
+        is_search = re.search(r"[*?\[].", self._query.pattern)
+        if self._query == Query() or (self._index.is_complete and not is_search):
+            return False
+        return len(self._group.machine.kv_range(ns=RUNS, limit=4 * SLICE_RUNS)) == 4 * SLICE_RUNS
+
     def page(self, cursor: str) -> Slices[Run[Any]]:
         """Read the page after `cursor`, yielding after each slice of the work."""
         group, query = self._group, self._query

@@ -447,7 +447,8 @@ class Runs(PublicApi):
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
         listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
-        pages = DeferredPages if self._group.own_loop.is_current else LocalPages
+        is_deferred = self._group.own_loop.is_current and listing.may_be_long()
+        pages = DeferredPages if is_deferred else LocalPages
         return pages(
             lambda cursor: read_at_once(listing.page(cursor)), self._catch_up, after, listing.read
         )

@@ -39,6 +39,8 @@ class DeferredPages(LocalPages[T]):
 
     def _read_own(self) -> None:
         self._is_read = self._is_awaited = False
+        # Compiled code bypasses the methods, and must not take this for an empty list.
+        list[Any].append(self, "unread page: await it, or pass list(page)")
         loop = asyncio.get_running_loop()
         # `wait_for` and `gather` await it one iteration later. No later write is applied by then.
         loop.call_soon(loop.call_soon, self._read_unless_awaited)

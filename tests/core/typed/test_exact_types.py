@@ -185,3 +185,11 @@ def test_exact_values_take_few_calls(is_model):
         general_calls = count_calls()
     assert count_calls() < general_calls / 8
     assert read_back(list[kind], lines) == lines
+
+
+def test_a_field_whose_value_is_on_the_class_is_stored():
+    @dataclasses.dataclass
+    class Tagged:
+        kind: str = dataclasses.field(init=False, default="order")
+
+    assert codec.decode_value(codec.encode_value(Tagged())) == {"kind": "order"}

@@ -297,7 +297,13 @@ async def test_an_awaited_page_is_read_only_in_slices(small, monkeypatch, wrap):
     async with running(hosts=1) as cluster:
         host, at_once = cluster.hosts["a"], []
         await commit(host, (writes_of(f"r{n:02}", "done", 1) for n in range(20)))
+        assert list.__len__(host.runs.list()) == 20  # as compiled code sees a short page
+        assert [] + host.runs.list("*x", limit=1) == []  # noqa: RUF005
+        assert host.runs.list("*19", limit=1).after == "r19"
+        before = host.runs.list("*x", limit=1)
+        await commit(host, [writes_of("x", "done", 1)])
+        assert not before
         monkeypatch.setattr(LocalPages, "_read_own", lambda page: at_once.append(page))
-        assert len(await wrap(host.runs.list(status="done"))) == 20
-        assert len([run async for run in host.runs.list(status="done")]) == 20
+        assert len(await wrap(host.runs.list(status="done", limit=1))) == 1
+        assert [run.id async for run in host.runs.list("*19", limit=1)] == ["r19"]
         assert not at_once
