@@ -381,7 +381,9 @@ async def test_the_sender_of_held_tells_sees_a_full_mailbox():
     actions["send"] = send
     async with started() as (host, counter, _):
         receiver = await host.agents.start(Bounded, "receiver", hints={"host": "a"})
-        assert await outcomes(counter.add(), counter.add("send")) == [2, 3]
+        await receiver.take()  # activates it
+        received.clear()
+        assert await asyncio.gather(counter.add(), counter.add("send")) == [2, 3]
         assert received == list(range(10))
         assert host.runtime.agents.live["counter"].commits_alone
 
