@@ -22,6 +22,7 @@ from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
+from quorate.hosts.model.turn import current_turn
 from quorate.hosts.model.value_validation import loaded
 
 # --------------------------------------------------------------------------------------------------
@@ -57,6 +58,8 @@ class StateReads:
         until: float,
     ) -> View:
         """Read a key at the given level. Raises `Unavailable` or a subclass."""
+        if (turn := current_turn.get()) and turn.held_by:
+            await turn.held_by.ended.wait()
         progress = self._progress
         try:
             if progress.in_doubt and not progress.holder.degraded:
@@ -239,6 +242,8 @@ class StateListing:
         """See `AgentState.keys`. Raises `UsageError`."""
         if type(limit) is not int or not 1 <= limit <= KEYS_LIMIT_MAX_KEYS:
             raise UsageError(f"limit must be 1 to {KEYS_LIMIT_MAX_KEYS}, not {limit!r}")
+        if (turn := current_turn.get()) and turn.held_by:
+            await turn.held_by.ended.wait()
         keys = self._progress.keys
         wrote = self._written(buffer, keys.prefix + prefix, keys.prefix + after)
         gone = {key for key, alive in wrote.items() if not alive}
@@ -250,14 +255,10 @@ class StateListing:
             found.update(
                 keys.own(key) for key in page if key not in gone and not keys.is_hidden(key)
             )
-            if len(page) < asked or self._enough(found, page[-1], limit):
+            # Stop once no later key can be among the first `limit`.
+            if len(page) < asked or sum(keys.prefix + key <= page[-1] for key in found) >= limit:
                 return heapq.nsmallest(limit, found)
             low = page[-1]
-
-    def _enough(self, found: set[str], last: str, limit: int) -> bool:
-        """Return whether no key after `last` can be among the first `limit`."""
-        own = self._progress.keys.own(last)
-        return sum(key <= own for key in found) >= limit
 
     async def _page(self, prefix: str, after: str, limit: int, until: float) -> list[str]:
         if self._progress.is_home or self._progress.holder.degraded:
