@@ -55,7 +55,7 @@ class SpaceQuota:
             return None
         self.has_refused = True
         error = StorageFull(
-            "the cluster's disks are full, so nothing was written. Reads and deletes still work: "
+            "the cluster's disks lack space, so nothing was written. Reads and deletes still work: "
             "delete data or enlarge the disks, and writes resume; see `quorate health`"
         )
         error.retry_after = RETRY_AFTER_S

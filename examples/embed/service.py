@@ -17,7 +17,6 @@ import logging
 import os
 import time
 from dataclasses import asdict, dataclass
-from pathlib import Path
 from typing import Any
 
 from aiohttp import web
@@ -131,9 +130,8 @@ def create_host() -> quorate.Host:
         settings["tls"] = quorate.TlsFiles(certificate, key, f"{keys}/ca.pem")
         settings["admin"] = env.get("ADMIN", "0.0.0.0:7501")
         settings["admin_tls"] = quorate.TlsFiles(certificate, key)
-        settings["admin_tokens"] = {
-            role: Path(keys, f"{role}.token").read_text().strip()
-            for role in ("read", "operate", "admin")
+        settings["admin_token_files"] = {
+            role: f"{keys}/{role}.token" for role in ("read", "application", "operate", "admin")
         }
     return quorate.Host(host_id, data=env.get("DATA", f"data/{host_id}"), **settings)
 

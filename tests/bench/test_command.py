@@ -95,7 +95,7 @@ def test_a_disk_that_is_full_keeps_the_old_file_and_leaves_no_half_one(
     def full(*_: Any, **__: Any) -> int:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(Path, "write_text", full)
+    monkeypatch.setattr(Path, "write_bytes", full)
     with pytest.raises(results_file.NotWritten, match="No space left"):
         results_file.write(path, result(1))
     assert path.read_bytes() == before

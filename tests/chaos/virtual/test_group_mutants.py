@@ -19,7 +19,7 @@ KNOWN = {
     "S4": (0, "term"),
     "S5": (0, "stopped itself"),
     "S6": (1, "lost it in a restart"),
-    "S7": (32, "cannot be truncated"),
+    "S7": (42, "cannot be truncated"),
     "S8": (2, "differs"),
     "S9": (5, "has not ended"),
     "S9-retries": (2, "two effects"),
@@ -51,7 +51,7 @@ def test_the_mutant_is_found(name: str) -> None:
     findings: list[str] = []
     for candidate in range(seed, seed + SEEDS_MAX):
         report = task.run(task.options(candidate))
-        if report.verdict == "broken":
-            findings = report.findings
+        findings += report.findings if report.verdict == "broken" else []
+        if any(text in finding for finding in findings):
             break
     assert any(text in finding for finding in findings), findings

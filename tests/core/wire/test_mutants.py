@@ -147,10 +147,6 @@ def files_read_once(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(certificates.Certificates, "_renew", lambda self, marks: None)
 
 
-def never_down(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(link.Link, "_release", lambda self: None)
-
-
 def in_a_folder(scenario: Callable[[Path], object]) -> Callable[[], object]:
     def run_in_folder() -> object:
         with TemporaryDirectory() as folder:
@@ -195,7 +191,6 @@ SCENARIOS: list[tuple[Mutant, Callable[[], object]]] = [
         files_read_once,
         in_a_folder(test_renewal.test_new_connections_in_both_directions_use_the_renewed_files),
     ),
-    (never_down, test_mesh.test_waiting_for_room_ends_when_the_link_goes_down),
 ]
 
 

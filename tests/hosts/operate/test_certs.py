@@ -111,7 +111,7 @@ def test_an_authority_that_cannot_sign_is_refused():
 
 @pytest.mark.parametrize("name", ["compose.yaml", "kubernetes.yaml", "quorate@.service"])
 def test_the_options_of_an_example_make_a_host(name):
-    for role in ("admin", "operate", "read"):
+    for role in ("admin", "operate", "application", "read"):
         (FOLDER / f"{role}.token").write_text(role * 8)
     text = (ROOT / "examples" / "operate" / name).read_text()
     text = re.sub(r"%i|\$\(HOST_ID\)", "a", re.sub("/keys/|/etc/quorate/", "certs/", text))

@@ -29,7 +29,7 @@ class TestCart:
     async def test_it(self, quorate_cluster):
         cart = await quorate_cluster.hosts["a"].agents.start(Cart, "cart:1")
         with contextlib.suppress(quorate.QuorateError):
-            for count in range(1, 9):
+            for count in range(1, 30):
                 assert await cart.add("apple") == count
 """
 IDLE = """
@@ -77,7 +77,7 @@ def test_a_failure_shows_the_calls_among_few_faults_and_a_command_that_replays_i
     said = run_pytest(tmp_path, "test cart.py", "-x", f"--quorate-shrink={PROCESS_S}").stdout
     assert re.search(r"Shrunk from [2-9] to 1 faults", said), said
     assert re.search(r"\d a?\s+a  cart:1.add\('apple'\) -> \d.*\[test cart.py:16\]", said), said
-    assert re.search(r"[bc]  cart:1: state.put\('apple', \d\) -> ok  \[test cart.py:7\]", said)
+    assert re.search(r"[bc]  cart:1: state.put\('apple', \d+\) -> ok  \[test cart.py:7\]", said)
     assert re.search(r"nemesis: kill [bc] after it acknowledged a write", said)
 
     (command,) = re.findall(r"^replay: (.*)", said, re.MULTILINE)
