@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -14,7 +15,7 @@ from quorate.core.machine import commands
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield
 from quorate.hosts.agents.runs import execution, local_runs
-from quorate.hosts.agents.runs.journal import Journal
+from quorate.hosts.agents.runs.journal import Journal, Writes
 from quorate.hosts.agents.runs.rows import StepRow, stamped
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.model.value_validation import encoded
@@ -30,13 +31,16 @@ class LeaseIgnoringRunner(StepRunner):
 class UnfencedJournal(Journal):
     """A host that has lost the agent still records step results."""
 
-    async def keep(self, namespace: str, key: str, data: bytes | None) -> None:
-        if data is None:
-            await super().keep(namespace, key, data)
-            return
+    async def _commit(
+        self, writes: Callable[[bytes], Writes], large: bytes = b"", may_give_up: bool = False
+    ) -> bytes:
+        (namespace, key, data, _), *others = writes(b"")
+        if data is None or large or others:
+            return await super()._commit(writes, large, may_give_up)
         command = commands.put(key, stamped(data), ns=namespace)
         group = self._activation.host.context.group
         await shield(Retry(20).call(lambda: group.propose(command, len(data), None)))
+        return b""
 
 
 class NonAtomicRunner(StepRunner):

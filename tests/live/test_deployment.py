@@ -123,7 +123,7 @@ class Deployment(ExitStack):
     def mounted(self, host, text):
         keys, data = self.folder / self.hosts[host][2], self.folder / f"data-{host}"
         mounts = {"/keys": keys, "/data": data, "/app": EXAMPLES / "embed"}
-        return re.sub("|".join(mounts), lambda match: str(mounts[match[0]]), text)
+        return re.sub(rf"({'|'.join(mounts)})\b", lambda match: str(mounts[match[0]]), text)
 
     def succeeds(self, line, host="a", **variables):
         env = self.env(host, **variables)

@@ -231,5 +231,5 @@ def test_an_unknown_bar_has_no_end() -> None:
 
 
 def test_an_empty_key_and_value_survive_a_file():
-    event = Event(type="invoke", process="a", time=1, f="write", key="", value="")
+    event = Event(type="invoke", process="a", time=1, f="write", key="", value="", line=1)
     assert list(read([dump(event)], [])) == [event]
