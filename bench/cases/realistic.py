@@ -57,7 +57,8 @@ async def _long_loads(context: Context, sync_ms: int) -> None:
         row: dict[str, object] = {"case": case.name, "sync_ms": sync_ms}
         async with context.running(headline.HeadlineGroup) as group:
             await group.prepare(case)
-            for callers, where in ((1, "leader"), (case.callers, "spread")):
+            for callers in (1, case.callers):
+                where = "leader" if callers == 1 else "spread"
                 work = Work(case.op, callers, where, plan.sustained_s, plan.warmup_s)
                 row[where] = summary_of([await group.run(case, work)])
         context.found["realistic"]["loads"].append(row)

@@ -22,7 +22,7 @@ class OrderCommands(AgentHostCommands):
     async def order_load(self, command: Command) -> dict[str, Any]:
         """Execute runs of `steps` steps on local agents. Without steps, increment one counter."""
         if not (steps := command["steps"]):
-            return await run_orders(command, lambda *_: self.host.kv.increment("orders"))
+            return await run_orders(command, lambda _, __: self.host.kv.increment("orders"))
         host = self.host.id
         agents = [
             await self.agents.start(

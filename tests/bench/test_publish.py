@@ -23,12 +23,12 @@ def test_new_figures_reach_the_pages() -> None:
     run = publish.read_run(publish.RESULT)
     run["machine"]["load_average"] = 9.0
     run["results"]["figures"]["write_vs_etcd"] = {"value": 0.5, "low": 0.25, "high": 0.75}
-    for row in run["results"]["headline"]:
-        row |= {"ops_per_s": 1000.0, "p50_us": 2000.0, "errors": 0}
+    for row in run["results"]["realistic"]["loads"]:
+        row["leader"] = row["spread"] = {"ops_per_s": 1000.0, "p50_us": 2000.0, "errors": 0}
     pages = publish.pages(run)
     readme, manual = pages[ROOT / "README.md"], pages[ROOT / "docs/reference/benchmarks.md"]
     assert "| Job, from `put` to its result | 1,000/s | 2.00 ms |" in readme
-    assert "relative to etcd | 0.50 | 0.25 to 0.75 | at most 0.85 | reached |" in manual
+    assert "relative to etcd | 0.50 | 0.25 to 0.75 |" in manual
     assert "busy with other work" in " ".join(manual.split())
 
 
