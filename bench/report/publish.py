@@ -42,7 +42,6 @@ VERSIONS = {
     "Redis": "redis.configuration.version",
     "Celery": "celery.configuration.version",
     "LangGraph": "langgraph-client.configuration.version",
-    "DBOS": "dbos-postgres.configuration.version",
     "PostgreSQL": "langgraph-postgres.configuration.database",
 }
 """Where the `systems` of a run have the version of each peer."""
