@@ -448,7 +448,7 @@ class Runs(PublicApi):
         """
         listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
         is_deferred = self._group.own_loop.is_current and listing.may_be_long()
-        pages: type[LocalPages[Run[Any]]] = DeferredPages if is_deferred else LocalPages
+        pages = DeferredPages[Run[Any]] if is_deferred else LocalPages[Run[Any]]
         return pages(
             lambda cursor: read_at_once(listing.page(cursor)), self._catch_up, after, listing.read
         )
