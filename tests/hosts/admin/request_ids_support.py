@@ -83,6 +83,8 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_disk_compact": ("disk:compact", None),
     "put_v1_disk_history_limit": ("disk/history-limit", {"bytes": 1 << 30}),
     "post_v1_snapshots": ("snapshots", None),
+    "post_v1_stores_store_drop": ("stores/carts/drop", None),
+    "post_v1_cluster_resume": ("cluster:resume", None),
     "post_v1_backup": ("backup", None),
 }
 """Operation -> a request that may come twice; in the order in which they are sent."""
