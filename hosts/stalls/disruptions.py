@@ -168,6 +168,7 @@ class DisruptionMonitor:
         """
         hosts = sorted({*self._raft.node.configuration.voters, peer})
         trips = await round_trips(self._group, hosts, self._slow_link_s)
-        is_steady = not self._is_cut_off and self._now() - self._disrupted_at > STEADY_S
+        disrupted_at = max(self._disrupted_at, self._raft.node.leadership.majority_returned_at)
+        is_steady = not self._is_cut_off and self._now() - disrupted_at > STEADY_S
         majority_s = majority_round_trip(trips, self._raft.node.configuration.quorum, peer)
         return [majority_s if is_steady else math.inf, peer not in trips]
