@@ -22,7 +22,7 @@ async def test_a_cluster_without_stores_opens_none() -> None:
         await a.kv.put("k", 1)
         for host in (a, b, c):
             assert not host.stores.is_open
-            assert not (host.data / "stores").exists()
+            assert not host.runtime.folder.has_stores
             assert host.statistics()["stores"] == {}
         await a.store("s").put("k", 1, wait_for=3)
         for host in (b, c):
