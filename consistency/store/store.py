@@ -91,9 +91,14 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
     _quorate_hidden = "read_crdt"
 
-    def __init__(self, open_parts: Callable[[], StoreComponents], defaults: Defaults) -> None:
+    def __init__(
+        self,
+        parts: StoreComponents,
+        defaults: Defaults,
+        open_parts: Callable[[], StoreComponents] | None = None,
+    ) -> None:
         self._open_parts = open_parts
-        self._parts = parts = open_parts()
+        self._parts = parts
         self._core = core = parts.core
         self._plane = plane = core.plane
         self._writes = parts.writes
@@ -562,7 +567,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     def _current(self) -> StoreComponents:
         """Return the components. If the store was deleted, open it again as `host.store` would."""
         if self._core.is_deleted:
-            Store.__init__(self, self._open_parts, self._defaults)
+            if self._open_parts is None:
+                raise NotFound(f"store {self.name!r} was deleted")
+            Store.__init__(self, self._open_parts(), self._defaults, self._open_parts)
         return self._parts
 
     @property

@@ -97,7 +97,7 @@ class HostStores:
             return self._parts_of(definition, defined=replicas is not None or resolver is not None)
 
         defaults = Defaults(level, policy, durable, siblings_max)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
-        store: Store = Store(open_parts, defaults)
+        store: Store = Store(open_parts(), defaults, open_parts)
         return store if type is None else TypedStore(store, type)
 
     def _definition_of(

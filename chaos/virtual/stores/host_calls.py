@@ -27,7 +27,7 @@ class InstrumentedStore(Store):
     """A store that also exposes the causal metadata of a read."""
 
     def __init__(self, store: Store) -> None:
-        super().__init__(store._open_parts, store._defaults)
+        super().__init__(store._parts, store._defaults, store._open_parts)
 
     async def seen(self, key: str, options: dict[str, Any]) -> reads.ReadResult:
         """The view that `get` and `get_entry` take their answer from."""

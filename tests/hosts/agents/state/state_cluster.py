@@ -45,6 +45,7 @@ class Turn:
         self.shared = shared
         self.message = SimpleNamespace(level=level)
         self.closed = False
+        self.held_by = None
         self.buffer: Any = None
         self.marks: list[list[Any]] = []
 
