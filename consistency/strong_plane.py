@@ -7,7 +7,7 @@ allow stale reads. Values are opaque bytes here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, NoReturn
 
 from quorate.core.errors import NotCommitted, Refused
@@ -40,6 +40,7 @@ def raise_refusal(store: str, key: str, answer: Any) -> NoReturn:
 
 Change = Callable[[bytes | None], bytes | None]
 """Maps the current value (None if missing) to the new value (None to delete)."""
+WriteCheck = Callable[[str, Applied], Awaitable[None]]
 
 
 class StrongRecord(NamedTuple):
@@ -69,13 +70,11 @@ class StrongPlane:
     """The strong records of all stores, as one host sees them.
 
     `new_stamp(floor)` reads the host's hybrid logical clock. Calls end within `timeout_s` seconds,
-    and raise `Unavailable` if the group cannot complete them. `check(store, result)` raises
+    and raise `Unavailable` if the group cannot complete them. `check(store, applied)` raises
     `NotFound` if a write was ordered after the deletion of its store.
     """
 
-    def __init__(
-        self, group: Group, new_stamp: Callable[[int], int], check: Callable[[str, Any], None]
-    ) -> None:
+    def __init__(self, group: Group, new_stamp: Callable[[int], int], check: WriteCheck) -> None:
         self._check = check
         self._group = group
         self._new_stamp = new_stamp
@@ -298,7 +297,7 @@ class StrongPlane:
             )
         else:
             applied = await self._group.propose(command, size_bytes, timeout_s)
-        self._check(store, applied[2])
+        await self._check(store, applied)
         return applied
 
     async def _pause(self, tries: int, left_s: float) -> None:

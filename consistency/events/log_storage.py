@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorate.consistency.events.event import Event
 from quorate.core.group.group import Group
+from quorate.core.group.submitter import Applied
 
 
 class EventReceipt(NamedTuple):
@@ -89,8 +90,8 @@ class LogStorage(Protocol):
         """Report a problem to the operator."""
         ...
 
-    def refuse_deleted(self, result: Any) -> None:
-        """Raise `NotFound` if the command with this result came after the store's deletion."""
+    async def check_write(self, applied: Applied) -> None:
+        """Raise `NotFound` if the command came after the store's deletion."""
 
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
         """Call `listener(store, key)` on changes under `prefix`. Return how to unsubscribe."""

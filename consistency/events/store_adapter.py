@@ -17,6 +17,7 @@ from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import codec
 from quorate.core.errors import Unreadable
 from quorate.core.group.group import Group
+from quorate.core.group.submitter import Applied
 
 
 class BaseLogStorage:
@@ -39,8 +40,8 @@ class BaseLogStorage:
     def on_problem(self, text: str) -> None:
         self._plane.on_problem(text)
 
-    def refuse_deleted(self, result: Any) -> None:
-        self._plane.catalog.refuse_deleted(self.store, result)
+    async def check_write(self, applied: Applied) -> None:
+        await self._plane.catalog.check_write(self.store, applied)
 
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
         return self._plane.listen(self.store, prefix, listener)

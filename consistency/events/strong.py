@@ -216,7 +216,7 @@ class StrongStrand:
         size_bytes = sum(one.size_bytes for one in batch) + 256
         command = commands.txn(compares, then)
         index, term, answer = await self._group.propose(command, size_bytes, left)
-        self._storage.refuse_deleted(answer)
+        await self._storage.check_write((index, term, answer))
         results.raise_for(answer, f"append to {self._keys.log!r}")
         if not answer[1]:
             return False

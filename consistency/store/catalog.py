@@ -17,10 +17,13 @@ from typing import Any, cast
 
 from quorate.consistency.replica.conflict_feed import fingerprint
 from quorate.consistency.replica.definitions import RESOLVERS, STORE_NAME_BYTES_MAX, StoreDef
-from quorate.core.errors import ConfigError, NotFound, Refused
+from quorate.core.errors import ConfigError, NotFound, Refused, StorageFull
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
+from quorate.core.group.submitter import Applied
+from quorate.core.group.txn import Get, Then
 from quorate.core.machine.results import is_failed
+from quorate.core.retry import OutcomeTracker
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"
@@ -53,14 +56,34 @@ class Catalog:
         """Return the name by which programs know a store."""
         return self._names.get(storage_name, storage_name)
 
-    def refuse_deleted(self, name: str, result: Any = None) -> None:
-        """Raise `NotFound` if a store was deleted, unless `result` is that of an earlier write."""
-        if name in self.successors and (
-            result is None or is_failed(result) or result[0] >= self._deleted_at[name]
-        ):
+    def refuse_deleted(self, name: str) -> None:
+        """Raise `NotFound` if a store was deleted."""
+        if name in self.successors:
             raise NotFound(
                 f"store {self.public_name(name)!r} was deleted: open its log or feed again"
             )
+
+    async def check_write(self, name: str, applied: Applied) -> None:
+        """Verify that a command was ordered before any deletion of its store.
+
+        Raises:
+            NotFound: The store was deleted first.
+            StorageFull: The same, on a host that cannot learn of the store's successor.
+            OutcomeUnknown: Such a host could not ask the group.
+        """
+        index, _, result = applied
+        if name in self.successors:
+            if is_failed(result) or result[0] >= self._deleted_at[name]:
+                self.refuse_deleted(name)
+        elif index > self._group.machine.applied_index and not is_failed(result):
+            # The disk is full, so the result came from the leader and this catalog may be stale.
+            with OutcomeTracker(may_be_applied=True, converts=True):
+                (row,) = (await self._kv.txn(Then(Get(KEY_PREFIX + name)))).results
+            if row and isinstance(row.value, list) and result[0] >= row.revision:
+                raise StorageFull(
+                    f"store {self.public_name(name)!r} was deleted, and this host's disk is too "
+                    "full to open it again; use another host"
+                )
 
     def refresh_deletions(self) -> list[str]:
         """Adopt the group's deletions, and return the storage names of the new ones."""

@@ -29,12 +29,13 @@ class SpaceQuota:
         is_limited: Whether `room_bytes` is finite, so that writes have to be counted.
         adds_data: Returns whether a command has to be charged. The host sets it.
         has_refused: Whether a write was refused since the last measurement.
+        is_critical: Whether half of the reserve is used, so that small results are charged too.
     """
 
     def __init__(self) -> None:
         self.room_bytes, self.is_limited = math.inf, False
         self.adds_data: Callable[[Sequence[Any]], bool] = lambda _: False
-        self.has_refused = False
+        self.has_refused = self.is_critical = False
         self._recent_bytes = 0
 
     @property

@@ -1,7 +1,8 @@
 """Decides which commands are charged to the space quota.
 
 A program's data is always charged. Any other value is charged if it exceeds what it replaces by
-more than `SMALL_BYTES`. The rows of a cancelled run are free, because it must end to be deleted.
+more than `SMALL_BYTES`. Many small results add up, so they lose that allowance once half of the
+reserve is used. The rows of a cancelled run are free, because it must end to be deleted.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ DATA_NAMESPACES: Final = (AGENT_MESSAGES, OUTBOX, STEPS, MAIL, PIECES)
 """The internal namespaces that grow with a program's data. The others keep work moving."""
 RUN_ENDINGS: Final = ("~cancel", "~ending", "~position", "~undo")
 """How the journal rows begin that a run needs to end, after which it can be deleted."""
+RUN_STATUS_BYTES: Final = 256
+"""How much the row of a run may always grow, so that it can be cancelled."""
 NEW_RUN: Final = (RUNS, "exists", "=", False)
 """The comparison that guards the start of a run, without its key."""
 
@@ -65,10 +68,10 @@ def _has_large_value(part: object) -> bool:
 
 def _grows_job(group: Group, queue: str, report: Report) -> bool:
     id_, token, _, result = report
-    job = group.machine.jobs.get(queue, id_) if _has_large_value(result) else None
+    job = group.machine.jobs.get(queue, id_) if isinstance(result, bytes) else None
     if job is None or (job[0].status, job[0].token) != ("running", token):  # it will be ignored
         return False
-    return len(result) > size_of(job[1]) + SMALL_BYTES
+    return len(result) > size_of(job[1]) + (0 if group.space.is_critical else SMALL_BYTES)
 
 
 def _is_data(group: Group, namespace: str, key: str, value: bytes | None) -> bool:
@@ -82,4 +85,5 @@ def _is_data(group: Group, namespace: str, key: str, value: bytes | None) -> boo
     if is_message or namespace in DATA_NAMESPACES or not is_internal(namespace):
         return True
     stored = group.machine.kv_get(key, namespace)
-    return len(value) > SMALL_BYTES + (len(stored.value) if stored else 0)
+    free_bytes = RUN_STATUS_BYTES if namespace == RUNS and group.space.is_critical else SMALL_BYTES
+    return len(value) > free_bytes + (len(stored.value) if stored else 0)

@@ -134,6 +134,7 @@ class DiskReserve:
         pending_bytes += self.stores.replica.writer.unsynced_bytes if self.stores.is_open else 0
         if group.space.has_refused:
             self._refused_at = now
+        group.space.is_critical = room_bytes < -self.reserve_bytes / 2
         # The other hosts spend the same room until the next check.
         group.space.renew((room_bytes - COPIES * pending_bytes) / max(1, len(voters)))
         # The others will fill this disk, and a leader would then fail their calls.

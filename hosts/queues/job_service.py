@@ -321,7 +321,8 @@ class Jobs:
         """
         report = checked_report(id_, token, *verdict)
         key = checks.name(queue), round(left_s / TIMEOUT_STEP_S)
-        if self._group.space.is_limited and size_of(report) > SMALL_BYTES:
+        space = self._group.space
+        if space.is_critical or (space.is_limited and size_of(report) > SMALL_BYTES):
             (is_in_time,) = await self._report_batch(key, [report], left_s)  # it may be refused
         else:
             is_in_time = await self._reports.add(key, report, size_of(report), left_s)

@@ -12,7 +12,7 @@ from tests.hosts.queues.support import on_three_hosts, run_on_three_hosts
 from tests.scenarios import FAST, run_scenario
 
 GIB = 1 << 30
-FULL, AMPLE = GIB // 10, 5 * GIB
+CRITICAL, FULL, AMPLE = GIB // 10, GIB // 5, 5 * GIB
 STARTED = []
 
 
@@ -210,6 +210,30 @@ async def test_results_that_add_data_wait_and_others_drain(cluster, beside):
     await set_free(cluster, AMPLE)
     assert [len(await result) for result in results] == [value[0] for value in values]
     assert len(STARTED) == len(jobs)
+
+
+@on_three_hosts
+async def test_small_results_cannot_use_up_the_reserve(cluster, beside):
+    STARTED.clear()
+    host = cluster.hosts["a"]
+    growing, shrinking = host.queue("growing", retry=1), host.queue("shrinking", retry=1)
+    results = [beside(await growing.put(3000)) for _ in range(6)]
+    drained = await shrinking.put("a payload that is larger than its result")
+    agent = host.agents.get(Sized, "result")
+    run, cancelled = [await host.runs.start(agent.work("result", 3000, b"")) for _ in range(2)]
+    await set_free(cluster, CRITICAL)
+    beside(growing.work(produce, concurrency=2, ttl=3))
+    beside(shrinking.work(slow))
+    await drained
+    await pause(30)
+    assert not any(result.done() for result in results)
+    assert run.status == "running"
+    await cancelled.cancel()
+    await pause(10)
+    await cancelled.delete()
+    await set_free(cluster, AMPLE)
+    assert [len(await result) for result in [*results, run]] == [3000] * 7
+    assert STARTED.count(3000) == 6
 
 
 @on_three_hosts

@@ -159,3 +159,32 @@ def test_a_ready_host_writes_to_the_successor(level):
             assert await a.store("s").keys() == ["new"]
 
     run_scenario(scenario())
+
+
+@pytest.mark.parametrize("kind", ["put", "append"])
+def test_a_host_with_a_full_disk_acknowledges_no_write_to_a_deleted_store(kind):
+    async def scenario():
+        async with VirtualCluster.local(3, **FAST) as cluster:
+            leader = cluster.hosts[cluster.hosts["a"].runtime.group.leader]
+            name, host = next(pair for pair in cluster.hosts.items() if pair[1] is not leader)
+
+            def writer(store_name):
+                store = host.store(store_name, consistency="strong")
+                log = store.events("log")
+                return (lambda: store.put("k", 1)) if kind == "put" else (lambda: log.append(1))
+
+            write_kept, write_deleted = writer("kept"), writer("deleted")
+            await write_kept()
+            await write_deleted()
+            await asyncio.sleep(1)
+            cluster.world.machines[name].disk.model.full = True
+            await leader.kv.put("fills the disk", 1)
+            await asyncio.sleep(1)
+            await leader.delete_store("deleted")
+            await write_kept()
+            with pytest.raises(quorate.Unavailable) as refusal:
+                await write_deleted()
+            assert refusal.value.outcome == "not_applied"
+            cluster.world.machines[name].disk.model.full = False
+
+    run_scenario(scenario())

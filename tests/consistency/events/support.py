@@ -96,7 +96,7 @@ class Port:
     def on_problem(self, text: str) -> None:
         self.problems.append(text)
 
-    def refuse_deleted(self, result: object) -> None:
+    async def check_write(self, applied: object) -> None:
         return None
 
     def on_change(self, prefix: str, listener: Callable[[str, str], None]) -> Callable[[], None]:
