@@ -79,7 +79,7 @@ class OutputGate:
 
 
 _new_work: Final = maker(BackgroundWork)
-background: Final = ContextVar[BackgroundWork | OutputGate | None](
+call_context: Final = ContextVar[BackgroundWork | OutputGate | None](
     "quorate_background", default=None
 )
 
@@ -93,20 +93,20 @@ def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
             it, because exceeding the limit would use up the attempt, and a refusal does not.
     """
     until = asyncio.get_running_loop().time() + limit_s / 2 if limit_s else math.inf
-    return background.set(_new_work((rng, until)))
+    return call_context.set(_new_work((rng, until)))
 
 
 def end_background(token: Token[Any]) -> None:
-    """Undo a change of `background`."""
+    """Undo a change of `call_context`."""
     try:
-        background.reset(token)
+        call_context.reset(token)
     except ValueError:  # the coroutine is being closed from another context
         return
 
 
 async def wait_for_earlier_turns() -> None:
     """Pass the caller's `OutputGate`, if it has one. Raises `NotCommitted`."""
-    if isinstance(gate := background.get(), OutputGate):
+    if isinstance(gate := call_context.get(), OutputGate):
         await gate.enter()
 
 
@@ -116,10 +116,10 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
     The option `timeout` limits all attempts together. Without it, each has the default timeout, so
     any other failure still ends the call.
     """
-    if (work := background.get()) is None:
+    if (work := call_context.get()) is None:
         return await call(*args, **options)
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
-    began, refusals, token = now(), count(1), background.set(None)
+    began, refusals, token = now(), count(1), call_context.set(None)
     try:
         if isinstance(work, OutputGate):
             await work.enter()
@@ -153,7 +153,7 @@ def resends_refusals(method: F) -> F:
 
     @wraps(method)
     async def call(*args: Any, **options: Any) -> Any:
-        if background.get() is None:
+        if call_context.get() is None:
             return await method(*args, **options)
         return await resend(method, *args, **options)
 

@@ -21,7 +21,7 @@ from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
 from quorate.hosts.agents import components
-from quorate.hosts.agents.activation import activation
+from quorate.hosts.agents.activation import activation, shared_commit
 from quorate.hosts.agents.directory import host_lease
 from quorate.hosts.agents.directory.directory import Change, Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
@@ -87,7 +87,7 @@ class UnsettledReminders(Reminders):
             await agent.on_reminder(reminder.id, int(reminder.id[1:]))
 
 
-class EarlyReply(activation.SharedCommit):
+class EarlyReply(shared_commit.SharedCommit):
     """A turn's reply is sent before its shared commit."""
 
     def hold(self, turn: Any, ok: bool, value: object) -> None:

@@ -34,7 +34,7 @@ from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
-from quorate.core.background_calls import background, resend, resends_refusals
+from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NotFound, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
@@ -136,7 +136,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
-        if background.get():
+        if call_context.get():
             return await resend(self.put, key, value, **options)
         check_key(key)
         data = codec.encode_value(value)
@@ -318,7 +318,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 have been applied.
             UsageError: The type, the operation or an argument is invalid.
         """
-        if background.get():
+        if call_context.get():
             return await resend(self.operate, key, kind, op, args, **options)
         check_key(key)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
 
-from quorate.core.background_calls import background, resend
+from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import (
@@ -188,7 +188,7 @@ class Group:
 
         Raises the errors listed in `failure_rules.py`, or `UsageError` for an invalid command.
         """
-        if background.get():
+        if call_context.get():
             return await resend(self.propose, command, size_bytes, timeout=timeout)
         if self.broken is not None:
             raise self.broken

@@ -14,7 +14,7 @@ from random import Random
 from typing import Any, Final, Protocol, TypedDict, TypeVar, cast
 
 from quorate.core import codec
-from quorate.core.background_calls import background, resend
+from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import (
     NotCommitted,
@@ -165,7 +165,7 @@ class IdempotentProposer:
         """
         seconds = self._transport.seconds(timeout)
         name = self.name(request_id, retry)
-        if background.get():
+        if call_context.get():
             call = cast("Callable[..., Awaitable[R]]", self.again)
             with self.tracker.using(name):
                 return await resend(call, attempt, timeout=timeout, request_id=name, retry=retry)

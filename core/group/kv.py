@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Literal, overload
 
 from quorate.core import codec, typed
-from quorate.core.background_calls import background, resend, resends_refusals
+from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
@@ -30,7 +30,7 @@ from quorate.core.group.kv_results import (
 from quorate.core.group.lease_validity import Leased, lease_id
 from quorate.core.group.mirror import Followed, follow
 from quorate.core.group.namespaces import check_namespace, is_reserved
-from quorate.core.group.read_modify_write import Target, change, modified
+from quorate.core.group.read_modify_write import UpdateTarget, change, modified
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
@@ -149,7 +149,7 @@ class KV:
             index, term, answer = await self._group.propose(
                 commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
             )
-        elif background.get():
+        elif call_context.get():
             options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
             return await resend(self.put, key, value, ttl=ttl, lease=lease, **options)
         else:
@@ -457,8 +457,8 @@ class KV:
         done = await change(self._group, target, modify, timeout, request_id, retry, by)
         return int(done.value)
 
-    def _target(self, key: str, ttl: float | None) -> Target:
-        return Target(self._ns, check_text(key), 0 if ttl is None else check_ttl(ttl, 0))
+    def _target(self, key: str, ttl: float | None) -> UpdateTarget:
+        return UpdateTarget(self._ns, check_text(key), 0 if ttl is None else check_ttl(ttl, 0))
 
     def sequence(self, key: str, *, block: int = 100) -> Numbers:
         """Create a generator of numbers that are unique in the cluster.

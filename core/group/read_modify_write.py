@@ -32,7 +32,7 @@ Modify = Callable[[bytes | None], bytes]
 """Maps an encoded value, or None for a missing key, to the new one."""
 
 
-class Target(NamedTuple):
+class UpdateTarget(NamedTuple):
     """A key, and the TTL that it gets if it has no expiry yet."""
 
     ns: str
@@ -51,7 +51,7 @@ class UpdateResult(NamedTuple):
 
 async def change(
     group: GroupTransport,
-    target: Target,
+    target: UpdateTarget,
     modify: Modify,
     timeout: float | None,
     request_id: str | None = None,

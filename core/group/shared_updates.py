@@ -14,7 +14,7 @@ from typing import Final
 
 from quorate.core.errors import NotCommitted, OutcomeUnknown
 from quorate.core.group.large_values import is_large
-from quorate.core.group.read_modify_write import Modify, Target, UpdateResult, change
+from quorate.core.group.read_modify_write import Modify, UpdateResult, UpdateTarget, change
 from quorate.core.group.transport import GroupTransport
 
 SHARED_UPDATES_MAX: Final = 256
@@ -41,7 +41,7 @@ class _NothingToWrite(Exception):
 
 
 async def update(
-    group: GroupTransport, target: Target, modify: Modify, timeout: float | None
+    group: GroupTransport, target: UpdateTarget, modify: Modify, timeout: float | None
 ) -> UpdateResult:
     """Like `change` without a request ID, but share the write with other waiting calls."""
     waiter = _Waiter(group, modify, timeout)
@@ -67,7 +67,7 @@ async def update(
     return outcome or await change(group, target, modify, left_s)
 
 
-async def _serve(group: GroupTransport, target: Target) -> None:
+async def _serve(group: GroupTransport, target: UpdateTarget) -> None:
     waiters: list[_Waiter] = group.waiting_updates[target]
     try:
         while batch := waiters[:SHARED_UPDATES_MAX]:
@@ -78,7 +78,7 @@ async def _serve(group: GroupTransport, target: Target) -> None:
         del group.waiting_updates[target]
 
 
-async def _write(group: GroupTransport, target: Target, batch: list[_Waiter]) -> None:
+async def _write(group: GroupTransport, target: UpdateTarget, batch: list[_Waiter]) -> None:
     left_s = max(0.0, max(waiter.until for waiter in batch) - group.clock.monotonic())
     try:
         outcome = await change(group, target, partial(_apply, group, batch), left_s)

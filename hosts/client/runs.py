@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Never, TypeVar, Unpack, cast
 
-from quorate.core.background_calls import background
+from quorate.core.background_calls import call_context
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.pagination import LocalPages, Page, following
@@ -157,7 +157,7 @@ class RemoteRuns(Runs):
         until = now() + self._transport.seconds(change.get("timeout"))
         body = encode_call(call.args, call.kwargs, call.method)
         words = None if call.known.starts is None else await call.known.starts(until)
-        if change.get("timeout") is not None or not background.get():
+        if change.get("timeout") is not None or not call_context.get():
             change["timeout"] = max(0.0, until - now())
         message = call.agent, call.method, body, dict[str, Any](), words
         return await self._transport.order(name, message, *more, **change)

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
-from quorate.core.background_calls import background, resend
+from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import UsageError
@@ -103,7 +103,7 @@ class RemoteTransport:
     async def propose(
         self, command: commands.Command, size_bytes: int, timeout: float | None
     ) -> Applied:
-        if background.get():
+        if call_context.get():
             return await resend(self.propose, command, size_bytes, timeout=timeout)
         commands.validate(command)
         return await self.link.change("group.propose", self.seconds(timeout), command)

@@ -14,7 +14,7 @@ from functools import cache
 from typing import Any
 
 from quorate.core import tracing
-from quorate.core.background_calls import background
+from quorate.core.background_calls import call_context
 from quorate.hosts.model.durable import request_id
 
 _acting: ContextVar[tuple[str, str]] = ContextVar("quorate_acting", default=("", ""))
@@ -26,8 +26,8 @@ def belong_to(activation: Any) -> None:
     tracing.clear()
     if request_id.get():
         request_id.set("")
-    if background.get():
-        background.set(None)
+    if call_context.get():
+        call_context.set(None)
     _acting.set((activation.name, activation.host_id))
 
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpack
 
 from quorate.core import tracing, typed
-from quorate.core.background_calls import background
+from quorate.core.background_calls import call_context
 from quorate.core.errors import (
     NotFound,
     OutcomeUnknown,
@@ -198,7 +198,7 @@ class Queue(Generic[V]):
                 return await self._stored_job(known, left_s)
             return Job(self._home, {"id": id_, "data": data, "key": options.key})
 
-        if background.get() or change.keys() - {"timeout", "request_id"}:
+        if call_context.get() or change.keys() - {"timeout", "request_id"}:
             return await self._transport.once.again(attempt, **change)
         try:  # the same without the cost of a retry loop
             return await attempt(self._transport.seconds(change.get("timeout")))

@@ -14,7 +14,7 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import typed
-from quorate.core.background_calls import background, resend
+from quorate.core.background_calls import call_context, resend
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
 from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
@@ -111,7 +111,7 @@ class Topic(Generic[T]):
             Unavailable: The cluster did not answer in time. The error's `outcome` tells whether the
                 message was published.
         """
-        if background.get():
+        if call_context.get():
             return await resend(self.publish, subject, value, **update)
         if self.name == rows.OWN_TOPIC:
             raise UsageError(

@@ -15,7 +15,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.background_calls import BackgroundWork, background, resend, until_answered
+from quorate.core.background_calls import BackgroundWork, call_context, resend, until_answered
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
@@ -205,7 +205,7 @@ class AskRetries:
         retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
         sent = self._interceptor.ask_options(target, method, args, kwargs, options)
         sent = self.named(sent) if retry else _sent_options(sent)
-        if type(background.get()) is BackgroundWork:
+        if type(call_context.get()) is BackgroundWork:
             sent = with_timeout(sent, options.get("timeout"))
         call = AskRetry(target, method, sent, self._loop.create_future())
         with suppress(Overloaded):  # the next attempt may find room

@@ -7,7 +7,7 @@ import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any
 
-from quorate.core.background_calls import BackgroundWork, background, resend
+from quorate.core.background_calls import BackgroundWork, call_context, resend
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, with_timeout
@@ -69,7 +69,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def _ask(self, args: Args) -> Awaitable[Any]:
         options = self._to[3]
-        if type(background.get()) is not BackgroundWork or (options and is_repeated(options)):
+        if type(call_context.get()) is not BackgroundWork or (options and is_repeated(options)):
             return self._ask_once(args, options)  # `AskRetries` resends repeated asks
 
         def attempt(timeout: float | None) -> Awaitable[Any]:

@@ -7,7 +7,7 @@ from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
 from quorate.consistency.store.levels import PlainLevel
-from quorate.core.background_calls import background
+from quorate.core.background_calls import call_context
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation
@@ -139,7 +139,7 @@ class Asks(_Names):
             ):
                 return Pending(handle)
             # Nobody may await this call, so `AskRetries` must resend it.
-            sent = {**RESEND_REFUSALS, **(options or {})} if background.get() else options
+            sent = {**RESEND_REFUSALS, **(options or {})} if call_context.get() else options
             return Pending(ask(name, method, args, kwargs, sent))
 
         return send
@@ -166,7 +166,7 @@ class AgentProxy(_Names):
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
             if options and "delivery" in options and interceptor.is_recorded_ask(options):
                 return await interceptor.ChildCall(to, args, kwargs, known, detached=False)
-            if background.get():
+            if call_context.get():
                 return await Invocation(to, args, kwargs)
             message = ask(name, method, args, kwargs, options)
             future = message.future
