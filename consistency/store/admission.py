@@ -49,6 +49,7 @@ class _Progress:
             self._speed.observe(began, now, work)
         else:  # the first acknowledgement may cover work from before the peer became busy
             self._is_measuring = work > 0
+            self._speed.observe(now, now, 0)  # a known speed must not expire before it arrives
         return self._speed.byte_s(now) if is_busy else 0.0
 
 

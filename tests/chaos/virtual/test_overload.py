@@ -161,9 +161,7 @@ def test_a_burst_meets_the_targets(work: str, bottleneck: str, seed: int) -> Non
 @pytest.mark.parametrize(
     "seed", [215, 7400052], ids=["a burst behind a large batch", "delayed acknowledgements"]
 )
-def test_a_narrow_link_is_not_flooded(seed: int, monkeypatch) -> None:
-    # The timing that the seeds were found with. With another, 215 refuses calls after recovery.
-    monkeypatch.setattr("quorate.core.raft.leader.DISTANT_RTT_S", float("inf"))
+def test_a_narrow_link_is_not_flooded(seed: int) -> None:
     report = TASK.run(TASK.options(seed))
     assert report.verdict == "held", report.findings
 
