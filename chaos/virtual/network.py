@@ -97,7 +97,7 @@ class Fault:
     blocked: bool = False
     blocked_at: float = 0.0
     ends_down: int = 0
-    """How many of the link's two hosts are in the down phase of flapping."""
+    """How many of the link's two hosts keep it down, by flapping or by a slow lookup."""
     slow_s: float = 0.0
     jitter_s: float = 0.0
     """The most by which a delay differs from `slow_s`."""

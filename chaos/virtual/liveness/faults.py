@@ -117,14 +117,17 @@ def slow_lookups(nemesis: Nemesis, rng: random.Random, machine: Machine) -> str:
         if is_known:
             await resolver.resolve(link.target)
         world.network.block(link, notice_s=0.0)
-        until = world.now + (1 if is_known else lookup_s + 1)
-        while link.fault.blocked:
+        link.fault.ends_down += 1
+        until, ips = world.now + (1 if is_known else lookup_s + 1), None
+        while link.fault.blocked and not ips:
             with suppress(TimeoutError):
                 async with asyncio.timeout(world.network.limits.dial_deadline_s):
-                    await resolver.resolve(link.target)
-                world.network.unblock(link)
+                    ips = await resolver.resolve(link.target)
             if world.now > until:
                 world.find(f"slow lookups keep {link.source} from dialling {link.target}")
+        link.fault.ends_down -= 1
+        if not link.fault.ends_down:
+            world.network.unblock(link)
 
     for link in world.network.of(machine.id):
         world.machines[link.source].spawn(redial(link))

@@ -172,3 +172,10 @@ def test_a_seed_that_found_a_fault_holds(case: str) -> None:
     faults = [fault for fault in FAULTS if fault != "slow_lookups"]  # as when they were found
     report = TASK.run(draw_options(REGRESSIONS[case], seconds=TASK.seconds, faults=faults))
     assert report.verdict == "held", report.findings
+
+
+def test_a_link_between_two_hosts_with_slow_lookups_waits_for_both() -> None:
+    options = TASK.options(8200041)
+    assert "slow_lookups" in options.configuration
+    report = TASK.run(options)
+    assert report.verdict == "held", report.findings
