@@ -244,7 +244,7 @@ class StrongPlane:
         """
         clock = self._group.clock
         until = clock.monotonic() + timeout_s
-        record, tries = self.peek(store, key), 0
+        record, tries, is_current = self.peek(store, key), 0, False
         if request_id:
             await self._group.read_point("linearizable", timeout_s)
         while True:
@@ -252,7 +252,18 @@ class StrongPlane:
             done = bool(request_id) and self._group.once.is_done(thing, request_id)
             value, version = None, IDS_MAX  # never matches; only fetches the stored result
             if not done:
-                value, version = change(record.value), record.version
+                try:
+                    value, version = change(record.value), record.version
+                except Exception:
+                    if is_current or tries:
+                        raise
+                    # No compare will show whether the error came from a stale copy.
+                    left = max(until - clock.monotonic(), 0)
+                    stale, record, is_current = record, await self.read(store, key, left), True
+                    await self._check(store, (0, 0, results.failed("compare_failed")))
+                    if record == stale:
+                        raise
+                    continue
             left = until - clock.monotonic()
             index, term, answer = await self.propose(
                 store, key, value, floor(), version, max(left, 0), request_id, tries

@@ -81,12 +81,12 @@ async def change(
         return await once.propose(scope, command, size_bytes, left(), name, retry, shape=ops.TXN)
 
     async def attempt() -> Applied:
-        nonlocal until
+        nonlocal until, level
         if by is not None and tries == 1 and group.may_use(commands.INCREMENT_VERSION):
             # A client's host may not support it, or `by` may not be a small integer.
             with suppress(UsageError):
                 return await propose(commands.increment(key, by, await new_expiry(), ns), 0)
-        row = await group.read(level, left(), Machine.kv_get, key, ns)
+        row = stored = await group.read(level, left(), Machine.kv_get, key, ns)
         if row is not None and is_reference(row.value):
             began = group.clock.monotonic()
             row = await group.large.current_row(row, ns, timeout and left())
@@ -95,7 +95,15 @@ async def change(
         if name is None or not await group.read(
             "local", left(), Machine.knows_request, key_of(scope, name)
         ):
-            encoded = modify(None if row is None else row.value)
+            try:
+                encoded = modify(None if row is None else row.value)
+            except Exception:
+                if level != "local":
+                    raise
+                level = "linearizable"  # no compare will show whether the copy was stale
+                if stored == await group.read(level, left(), Machine.kv_get, key, ns):
+                    raise
+                return await attempt()
             written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
             lease = lease or await new_expiry()
         uploads: list[bytes] = []
@@ -119,10 +127,12 @@ async def change(
             tries += 1
             scope = f"update\0{ns}\0{key}\0{tries}"
             index, term, answer = await attempt()
-            revision, held, found = results.raise_for(answer, f"change {key!r}")
+            revision, held, parts = results.raise_for(answer, f"change {key!r}")
             if held:
-                wide = results.is_failed(found[1]) or is_reference(found[1][0])  # so not a counter
-                value = None if wide else codec.decode_value(found[1][0])
+                if by is not None:
+                    results.raise_for(parts[1], f"increment {key!r}")
+                wide = results.is_failed(parts[1]) or is_reference(parts[1][0])  # so not a counter
+                value = None if wide else codec.decode_value(parts[1][0])
                 return UpdateResult(term, index, revision, value)
             behind = index > group.applied_index  # this host's disk is full, so its state lags
             level = "linearizable" if behind else "local"

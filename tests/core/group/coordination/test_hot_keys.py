@@ -250,3 +250,26 @@ KEYS = iter(range(10_000))
 def test_an_injected_bug_is_caught(owner, name, bug, test):
     with patch.object(owner, name, bug), pytest.raises(AssertionError):
         test()
+
+
+@scenario()
+async def test_an_update_fails_only_on_the_current_value(cluster, a, b, c):
+    leader = await cluster.leader()
+    follower = a if a is not leader else b
+    stores = [host.store("s", consistency="strong") for host in (leader, follower)]
+    seen = []
+
+    def add_one(value):
+        seen.append(value)
+        return value + 1
+
+    for writer, updater in (stores, (leader.kv, follower.kv)):
+        for key in "abcdefgh":
+            await writer.put(key, 1)
+            await asyncio.gather(*(updater.update(key, add_one) for _ in range(3)))
+            assert await writer.get(key) == 4
+        assert None in seen, "no copy was stale"
+        seen.clear()
+        with pytest.raises(TypeError):
+            await updater.update("missing", add_one)
+        assert seen.pop() is None and not seen
