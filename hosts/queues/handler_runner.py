@@ -11,13 +11,12 @@ import inspect
 import logging
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from functools import partial
 from typing import Any, Final, NamedTuple
 
 from quorate.core import retry_policy, tracing, typed
 from quorate.core.background_calls import begin_background
 from quorate.core.error_logging import Cause
-from quorate.core.errors import JobLost, NotFound, QuorateError, Timeout, UsageError
+from quorate.core.errors import JobLost, NotFound, QuorateError, StorageFull, Timeout, UsageError
 from quorate.core.group.large_values import Collected
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
@@ -267,15 +266,20 @@ class Worker:
 
     async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
-        transport, what = (
-            self._home.transport,
-            f"the upload of a result of queue {self._home.name!r}",
-        )
+        home = self._home
+
+        async def attempt() -> Verdict:
+            try:
+                return "finish", await home.transport.large.upload(result)
+            except StorageFull:
+                if self._workers.is_taking():
+                    raise
+                return "release", 0  # an expiry after the shutdown would use an attempt
+
+        what = f"the upload of a result of queue {home.name!r}"
         try:
             with self._renewing(job, stage):
-                return "finish", await with_retries(
-                    transport.error_log, what, partial(transport.large.upload, result)
-                )
+                return await with_retries(home.transport.error_log, what, attempt)
         except UsageError as error:
             self._last_errors[job.id, job.token] = error
             return "give up", _text(error)

@@ -147,7 +147,7 @@ class Workers:
 
     def is_open(self) -> bool:
         """Return whether this process may start jobs."""
-        return self._is_taking() and self.isolation.is_open()
+        return self.is_taking() and self.isolation.is_open()
 
     async def take(
         self,
@@ -218,9 +218,9 @@ class Workers:
         while not is_alone and not await isolation.wait_alone(place, SUSPECT_POLL_S):
             if await self._still_waiting(queue, job) is None:
                 return None
-        if self._is_taking():
+        if self.is_taking():
             await suspects.enter(place, "job", job["deaths"])
-        if not self._is_taking() or (now := await self._still_waiting(queue, job)) is None:
+        if not self.is_taking() or (now := await self._still_waiting(queue, job)) is None:
             return None
         isolation.start(place, alone_s)
         return await self.take_now(queue, named._replace(revision=now["revision"]))
@@ -252,7 +252,7 @@ class Workers:
         terms, alone_s = self.terms(0, ttl_s), ttl_s * BY_HAND_ALONE_RATIO
         while (taken := await self.take(queue, terms, alone_s, wait=wait)) is not None:
             job, place = taken
-            if self._is_taking():
+            if self.is_taking():
                 self._hold((queue, job["id"], job["token"]), place, ttl_s)
                 return job
             self.hand_back(queue, [job], place)
@@ -275,11 +275,15 @@ class Workers:
         """
 
         async def attempt() -> list[View]:
-            nonlocal take
+            nonlocal take, reports
             while True:
                 # Mark the take before it is sent: an error leaves open whether it got jobs.
                 sent, take = take, take._replace(mode=job_commands.REPEATED)
-                jobs = await self.send(CALL_S, queue, reports, sent)
+                try:
+                    jobs = await self.send(CALL_S, queue, reports, sent)
+                except StorageFull:
+                    reports = [(*row[:2], *self._after_refusal(row[2:])) for row in reports]
+                    raise
                 if jobs or not insists or sent.mode != job_commands.REPEATED:
                     return jobs
                 take = take._replace(taker=self.new_id(), mode=job_commands.FIRST)
@@ -322,6 +326,10 @@ class Workers:
             if jobs := await taking:
                 await self._release(queue, jobs, None)
 
+    def _after_refusal(self, verdict: tuple[Verb, Any]) -> tuple[Verb, Any]:
+        """Give up a result that finds no space at shutdown: an expiry would use an attempt."""
+        return ("release", 0) if verdict[0] == "finish" and not self.is_taking() else verdict
+
     async def report(self, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]) -> None:
         """Send a report until the cluster answers. Raises `JobLost` or `Stopped`."""
 
@@ -331,8 +339,7 @@ class Workers:
             try:
                 await self.source.settle(CALL_S, queue, id_, token, verdict)
             except StorageFull:
-                if verdict[0] == "finish" and not self._is_taking():
-                    verdict = "release", 0  # an expiry after the shutdown would use an attempt
+                verdict = self._after_refusal(verdict)
                 raise
 
         await with_retries(
@@ -388,7 +395,8 @@ class Workers:
             worker.interrupt()  # after a second cancellation
             del self._running[worker]
 
-    def _is_taking(self) -> bool:
+    def is_taking(self) -> bool:
+        """Return whether this process still takes jobs."""
         return self._is_active.is_set() and not self._is_closed
 
     async def _wait_active(self) -> None:

@@ -354,3 +354,19 @@ async def test_consumer_groups_and_retention_continue(cluster, beside):
     assert (await topic.info())["messages"] == 0
     with pytest.raises(quorate.NotFound):
         await host.request("runs.get", id=run.id)
+
+
+@pytest.mark.parametrize("size_bytes", [3000, 50_000, 2 << 20])
+@pytest.mark.runner(run=run_on_three_hosts)
+async def test_a_stop_releases_a_job_whose_result_is_refused(cluster, beside, /, size_bytes):
+    stopping, queue = cluster.hosts["a"], cluster.hosts["b"].queue("q", retry=1)
+    job = await queue.put(size_bytes)
+    beside(stopping.queue("q", retry=1).work(produce, ttl=3))
+    await pause(0.5)
+    await set_free(cluster, CRITICAL)
+    await pause(4)
+    await stopping.stop()
+    await pause(10)
+    await set_free(cluster, AMPLE, "bc")
+    beside(queue.work(produce))
+    assert len(await job) == size_bytes
