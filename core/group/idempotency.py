@@ -100,7 +100,7 @@ def check_request_id(request_id: object) -> str:
 
 def _first_value(answer: Any, request_id: str) -> Any:
     _, _, (_, kept, _) = results.raise_for(answer, f"request {request_id!r}")
-    return codec.decode_value(kept[0])
+    return codec.decode_value(results.raise_for(kept, f"request {request_id!r}")[0])
 
 
 class IdempotentProposer:

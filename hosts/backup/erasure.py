@@ -11,6 +11,7 @@ from typing import Any, cast
 from quorate.consistency.replica.import_export import carried_state
 from quorate.consistency.replica.states import RegisterState
 from quorate.core import codec
+from quorate.core.machine import ops
 from quorate.core.machine.agents import agent_rows
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, stored_key
 from quorate.core.machine.large_values import if_held
@@ -86,6 +87,8 @@ def _request(engine: Engine, quoted: QuotedKeys, key: bytes, row: bytes) -> byte
     if len(key) == 4 + SCOPE_KEY_BYTES or not _has_value((request := codec.loads(row))[3]):
         return row
     match request[3]:
+        case [_, True, [[1], [bytes(), *_], [1]]] if request[0] == ops.TXN:
+            return row  # `IdempotentProposer.first` deletes its key at once, and has no user data
         case [_, bool(), parts]:  # a transaction keeps its outcome and its other parts
             parts[:] = [OMITTED if _quotes_deleted(part, quoted) else part for part in parts]
         case [*_, [str(name), _, life, str(), *_]] if agent := engine.get(AGENTS, name.encode()):

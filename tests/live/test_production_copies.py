@@ -176,3 +176,24 @@ def test_a_paused_copy_starts_nothing_until_it_is_resumed(tmp_path):
             await asyncio.wait(tasks)
 
     run_real(scenario())
+
+
+def test_a_backup_keeps_idempotency_keys_but_no_value_that_looks_like_one(tmp_path):
+    transient = txn.Then(txn.put("k", "a secret"), txn.get("k"), txn.delete("k"))
+
+    async def scenario():
+        async with quorate.Host.open(tmp_path / "old", timeout_s=30) as host:
+            await host.runtime.group.once.first("scope", "id", ["first"], 30)
+            await host.kv.txn(transient, request_id="txn")
+            await host.kv.increment("n", 2**70, request_id="wide")
+            await host.kv.delete("n")
+            await host.backup(tmp_path / "backup")
+        async with restore(tmp_path)() as host:
+            await host.ready(30)
+            assert await host.runtime.group.once.first("scope", "id", ["second"], 30) == ["first"]
+            with pytest.raises(quorate.UsageError, match="before a restore"):
+                await host.kv.txn(transient, request_id="txn")
+            with pytest.raises(quorate.UsageError, match="before a restore"):
+                await host.kv.increment("n", 2**70, request_id="wide")
+
+    run_real(scenario())
