@@ -428,7 +428,7 @@ class Runtime(Hooks):
         self.group.on_snapshot_installed()
         self._check_pause()
         self.leases.on_snapshot_installed(self.group.machine)
-        self.stores.on_applied()
+        self.stores.on_applied(is_snapshot=True)
         self.agents.on_snapshot_installed()
         self.topics.on_snapshot_installed()
         self.queues.on_snapshot_installed()

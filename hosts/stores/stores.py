@@ -77,7 +77,6 @@ class Stores(StoreNotifier):
         self._proposing: asyncio.Task[None] | None = None
         self._ring_revision = 0
         self._checked_at: int = -1
-        self._applied_revision = -1
         self._catalog_changed = True
         """Whether an entry may have defined a store since the last look."""
         self._stopped = False
@@ -281,20 +280,16 @@ class Stores(StoreNotifier):
             stores.rebalancer.on_members(ids)
             stores.coordinator.members = frozenset(ids)
 
-    def on_applied(self) -> None:
-        """Handle newly applied Raft entries."""
+    def on_applied(self, is_snapshot: bool = False) -> None:
+        """Handle newly applied Raft entries, or an installed snapshot."""
         if self._open is not None:
             self._open.plane.on_strong_applied()
-            machine = self._host.folder.state.machine
-            if events := machine.entry_events:
-                keys = events[3::EVENT_FIELDS] if NAMESPACE in events[2::EVENT_FIELDS] else ()
-                changed = keys and any(key.startswith(KEY_PREFIX) for key in keys)
-            else:  # perhaps a snapshot
-                changed = machine.revision != self._applied_revision
+            events = self._host.folder.state.machine.entry_events
+            keys = events[3::EVENT_FIELDS] if NAMESPACE in events[2::EVENT_FIELDS] else ()
+            changed = is_snapshot or (keys and any(key.startswith(KEY_PREFIX) for key in keys))
             if changed and not self._stopped:
                 self._catalog_changed = True
                 self._open.request_handler.refresh_deletions()  # before any waiting call resumes
-            self._applied_revision = machine.revision
             if self._check_timer is NO_TIMER and not self._stopped:
                 self._check_timer = self._host.loop.call_later(CHECK_S, self._check_now)
 

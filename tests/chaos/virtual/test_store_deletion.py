@@ -6,6 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.store.catalog import Catalog
 from tests.scenarios import FAST, run_scenario
 
 
@@ -186,5 +187,18 @@ def test_a_host_with_a_full_disk_acknowledges_no_write_to_a_deleted_store(kind):
                 await write_deleted()
             assert refusal.value.outcome == "not_applied"
             cluster.world.machines[name].disk.model.full = False
+
+    run_scenario(scenario())
+
+
+def test_jobs_cause_no_scan_of_the_catalog(monkeypatch):
+    async def scenario():
+        async with VirtualCluster.local(1, **FAST) as cluster:
+            host, scans = cluster.hosts["a"], []
+            await host.store("s").put("k", 1)
+            await asyncio.sleep(1)
+            monkeypatch.setattr(Catalog, "refresh_deletions", lambda _: scans.append(1))
+            await host.queue("q").put(1)
+            assert not scans
 
     run_scenario(scenario())

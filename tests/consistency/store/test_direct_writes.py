@@ -99,7 +99,7 @@ async def test_a_snapshot_may_bring_the_first_strong_record_and_a_new_store() ->
             definition = {"resolver": "lww", "replicas": 1}
             await KV(a.stores._host.group, "quorate").put("store/new", definition)
         with patch.object(Machine, "entry_events", []):
-            a.stores.on_applied()
+            a.stores.on_applied(is_snapshot=True)
         await pass_time(a, 1)
         assert await store.get("k") == 1 and "new" in plane.catalog.agreed
 
