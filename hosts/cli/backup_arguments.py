@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 
-def add(commands: Any, common: Any) -> None:
-    """Add the commands. `common` is a parent parser."""
+def add(commands: Any, add_command: Any) -> None:
+    """Add the commands. `add_command` adds one with the common options."""
     about = "create the data folders of a new cluster from a backup, or verify the backup"
-    restore = commands.add_parser("restore", help=about, description=about, parents=[common])
+    restore = add_command(commands, "restore", about)
     restore.add_argument("file", metavar="FILE")
     restore.add_argument(
         "--data",
@@ -33,7 +33,7 @@ def add(commands: Any, common: Any) -> None:
     )
 
     about = "make a stopped host a cluster of one after the majority is permanently lost"
-    recover = commands.add_parser("recover", help=about, description=about, parents=[common])
+    recover = add_command(commands, "recover", about)
     recover.add_argument(
         "--data", required=True, metavar="FOLDER", help="the surviving host's data folder"
     )

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 
-def add(commands: Any, common: Any) -> None:
-    """Add the command. `common` is a parent parser."""
+def add(commands: Any, add_command: Any) -> None:
+    """Add the command. `add_command` adds one with the common options."""
     certs = commands.add_parser(
         "certs", help="create and renew a certificate authority and host certificates"
     )
     verbs = certs.add_subparsers(dest="verb", metavar="VERB", required=True)
 
     def verb(name: str, about: str, days: int | None) -> Any:
-        made = verbs.add_parser(name, help=about, description=about, parents=[common])
+        made = add_command(verbs, name, about)
         made.add_argument(
             "--dir",
             default="certs",

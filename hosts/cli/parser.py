@@ -10,23 +10,32 @@ import argparse
 import os
 import re
 from collections.abc import Sequence
-from functools import cache, partial
+from functools import partial
 from typing import Any, NoReturn
 
 from quorate.consistency.check.model_names import MODELS
 from quorate.core.errors import ConfigError
 from quorate.hosts.api import table
-from quorate.hosts.cli import (
-    backup_arguments,
-    cert_arguments,
-)
+from quorate.hosts.cli import backup_arguments, cert_arguments
 from quorate.hosts.cli import commands as declared
 from quorate.hosts.settings.value_checks import checked_path
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
 
+GROUPS = {
+    "set up a cluster": "demo host certs",
+    "read and write data": "kv store topic",
+    "run agents and work": "agent chat run queue",
+    "coordinate processes": "names whereis locks elections lease limit breaker",
+    "monitor and diagnose": "health status statistics clients reachability partition check",
+    "maintain the cluster": "member hosts transfer upgrade disk",
+    "back up and recover": "backup restore resume recover snapshot snapshots",
+}
+"""The sections of `quorate --help`, and their commands."""
+
 EPILOG = """\
 chaos tests, which inject faults and check the results: quorate chaos --help
+benchmarks, which measure latency and throughput: quorate bench --help
 exit codes: 0 done, 1 refused or unavailable, 2 wrong usage
 environment: QUORATE_ADMIN (addresses of admin APIs), QUORATE_TOKEN (the bearer token),
 QUORATE_CA (the CA file for HTTPS)
@@ -104,25 +113,34 @@ def build(only: str | None = None, verb: str | None = None) -> argparse.Argument
         (["host"], _host),
         *(([one], partial(declared.add, ask=_ask, name=one, verb=verb)) for one in table.COMMANDS),
         (["chat"], _chat),
-        (["restore", "recover"], partial(backup_arguments.add, common=_common())),
-        (["certs"], partial(cert_arguments.add, common=_common())),
+        (["restore", "recover"], partial(backup_arguments.add, add_command=_add)),
+        (["certs"], partial(cert_arguments.add, add_command=_add)),
         (["check"], _check),
         (["demo"], _demo),
     ):
         if only is None or only in names:
             add(made)
+    if only is None:
+        _group_help(parser, made)
     return parser if made.choices or only == "--version" else build()
 
 
-@cache
-def _common() -> argparse.ArgumentParser:
-    common = Parser(add_help=False)
-    common.add_argument("--json", action="store_true", help="print JSON")
-    return common
+def _group_help(parser: Any, commands: Subparsers) -> None:
+    """List the commands under `GROUPS`. argparse has no public way to group subcommands."""
+    entries = {entry.dest: entry for entry in commands._choices_actions}
+    parser._positionals._group_actions.remove(commands)
+    for title, names in GROUPS.items():
+        parser.add_argument_group(title)._group_actions += [entries[name] for name in names.split()]
+
+
+def _add(commands: Subparsers, name: str, about: str, **options: Any) -> argparse.ArgumentParser:
+    command = commands.add_parser(name, help=about, description=about, **options)
+    command.add_argument("--json", action="store_true", help="print JSON")
+    return command
 
 
 def _ask(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser:
-    asking = commands.add_parser(name, help=about, description=about, parents=[_common()])
+    asking = _add(commands, name, about)
     asking.add_argument(
         "--admin",
         metavar="[https://]HOST:PORT,...",
@@ -146,15 +164,12 @@ def _ask(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser
 
 
 def _host(commands: Subparsers) -> None:
-    about = "run a host until it receives SIGTERM or SIGINT"
-    host = commands.add_parser("host", help=about, description=about, parents=[_common()])
+    host = _add(commands, "host", "run a host until it receives SIGTERM or SIGINT")
     host.add_argument(
         "words",
         nargs="*",
         metavar="drain ID",
-        help=(
-            "move all agents off a host instead, through the API at --admin (see `quorate hosts`)"
-        ),
+        help="move all agents off a host instead, through the API at --admin (see `quorate hosts`)",
     )
     host.add_argument("--timeout", type=float, default=30.0, help=argparse.SUPPRESS)
     host.add_argument(
@@ -285,14 +300,8 @@ def _chat(commands: Subparsers) -> None:
 
 def _check(commands: Subparsers) -> None:
     about = "check a recorded history against a consistency model"
-    check = commands.add_parser(
-        "check",
-        help=about,
-        description=about,
-        parents=[_common()],
-        epilog=CHECK_EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
+    formatter = argparse.RawDescriptionHelpFormatter
+    check = _add(commands, "check", about, epilog=CHECK_EPILOG, formatter_class=formatter)
     check.add_argument(
         "history", help="a file with one JSON event per line, or - for standard input"
     )
@@ -328,7 +337,7 @@ def _check(commands: Subparsers) -> None:
 
 def _demo(commands: Subparsers) -> None:
     about = "run three hosts, kill the leader under load, and verify every acknowledged write"
-    demo = commands.add_parser("demo", help=about, description=about, parents=[_common()])
+    demo = _add(commands, "demo", about)
     demo.add_argument(
         "--seconds",
         type=float,
