@@ -22,6 +22,8 @@ COLLECT_TOMBSTONES: Final = 18
 INCREMENT: Final = 19
 """Since version 10."""
 KEY_WRITES: Final = (PUT, DELETE, DELETE_PREFIX, COMPARE_AND_SET, INCREMENT)
+"""The writes that begin with a namespace and a key, and that clients may send."""
+OF_KEYS: Final = (*KEY_WRITES, GET, RANGE)
 
 LEASE_GRANT: Final = 20
 LEASE_REVOKE: Final = 21

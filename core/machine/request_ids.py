@@ -154,7 +154,7 @@ def scope_of(command: Sequence[Any]) -> str:
     if op == ops.TXN:
         steps = [*command[2], *command[3]]
         return scope_of(steps[0]) if steps else command[1][0][0] if command[1] else ""
-    if not ops.PUT <= op <= ops.PUT_STAMPED and op != ops.INCREMENT:
+    if op not in ops.OF_KEYS and op != ops.PUT_STAMPED:
         return f"\0{op}"  # leases, names and agents have no namespace
     return "\0" + command[2].rpartition("*")[0] if command[1] == TOPICS else command[1]
 

@@ -130,18 +130,18 @@ class RemoteJobs:
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
     ) -> View | None:
-        """See `Jobs.put`. Every release has the call for a job without a key or an expiry."""
-        is_plain = options.key is None and options.expires_s is None
-        if not is_plain or (options.declared and not self._is_old()):
+        """See `Jobs.put`. Every release has `jobs.put`, which takes only the basic options."""
+        if not options.is_basic or (options.declared and not self._is_old()):
             try:  # a single job that has no room raises `Overloaded`
                 sent = queue, [(id_, data)], tuple(options)
                 _, known = put_outcome(await self._link.change("jobs.put_many", left_s, *sent))
                 return known[0] if known else None
             except Unsupported:
                 self._old = self._link.connection
-            if not is_plain:
+            if not options.is_basic:
                 raise _too_old("a job with key= or expires=")
-        return await self._link.change("jobs.put", left_s, queue, id_, data, options[:3])
+        basic = options.priority, options.delay_s, options.carried
+        return await self._link.change("jobs.put", left_s, queue, id_, data, basic)
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], options: PutOptions

@@ -64,7 +64,7 @@ BATCH: Final = BatchLimits(job_commands.JOBS_MAX, 128 * 1024, TIMEOUT_STEP_S)
 """A larger command would save nothing, and hold up other writes on a slow link."""
 BatchKey = tuple[str, int]
 """A queue and a timeout in steps, so that calls with different timeouts fill parallel batches."""
-PLAIN: Final = PutOptions("normal", 0, None)[:-1]
+PLAIN: Final = PutOptions("normal", 0, None)
 Put = tuple[NewJob, dict[str, Any] | None]
 """A job, and the options that its handle declares."""
 NotAdded = View | Literal["full"]
@@ -183,8 +183,8 @@ class Jobs:
 
         The queue's name, the ID and the size must be valid.
         """
-        job = (id_, data, _options(options))
-        if options.key is not None or options.expires_s is not None:
+        job = (id_, data, encoded := _options(options))
+        if encoded and not options.is_basic:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
         if len(data) == REFERENCE_BYTES and is_reference(data):
             # It gets its own command, which fails if the upload is gone.
@@ -205,7 +205,7 @@ class Jobs:
             How many from the front had room, and the stored jobs whose IDs were known.
         """
         encoded = _options(options)
-        if options.key is not None or options.expires_s is not None:
+        if encoded and not options.is_basic:
             left_s = await self._require_commands(left_s, "a job with key= or expires=")
         puts: list[Put] = [((*job, encoded), options.declared) for job in jobs]
         outcomes = await self._send_puts(left_s, queue, puts)
@@ -386,7 +386,7 @@ class Jobs:
         stored = machine.jobs.get(queue, id_)
         if stored is None and (row := machine.kv_get(outbox_key(queue, id_), OUTBOX)) is not None:
             _, data, options = read_job(row)
-            return JobRow(0, 0, key=options[3] if options else ""), data
+            return JobRow(0, 0, key=options.key if options else ""), data
         return stored
 
     async def get(self, left_s: float, queue: str, id_: str) -> View:
@@ -507,7 +507,7 @@ class Jobs:
 
 
 def _options(options: PutOptions) -> Options | None:
-    if options[:-1] == PLAIN:
+    if options == PLAIN or options._replace(declared=None) == PLAIN:
         return None
     delay_ms = int(1000 * checks.seconds("delay", options.delay_s, 0))
     expires_ms = 0
@@ -518,7 +518,7 @@ def _options(options: PutOptions) -> Options | None:
     if options.carried is not None:
         check_carried(options.carried)
     key = "" if options.key is None else checks.job_key(options.key)
-    return checks.priority(options.priority), delay_ms, expires_ms, key, options.carried
+    return Options(checks.priority(options.priority), delay_ms, expires_ms, key, options.carried)
 
 
 def checked_report(id_: str, token: int, verb: Verb, payload: Any) -> Report:

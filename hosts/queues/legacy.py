@@ -14,7 +14,7 @@ from quorate.core.group.txn import size_bytes
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import JOBS_VERSION, Command
 from quorate.core.machine.jobs import job_commands
-from quorate.core.machine.jobs.job_commands import NewJob, Take
+from quorate.core.machine.jobs.job_commands import NewJob, Options, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
 from quorate.core.machine.jobs.migration import (
     COUNTS,
@@ -215,7 +215,7 @@ class LegacyWrites(Writes):
     ) -> tuple[Sequence[int], Sequence[int]]:
         """`declared` is ignored, because no queue can be deleted yet."""
         left, group = self._deadline(left_s), self._group
-        if not group.time.era and any(options and options[1] for _, _, options in jobs):
+        if not group.time.era and any(options and options.delay_ms for _, _, options in jobs):
             await group.sync_time(left())  # after a restart, this host's time is behind
         if group.machine.kv_get(queue, QUEUES) is None:
             await self.set_rules(left(), queue, {})
@@ -224,9 +224,10 @@ class LegacyWrites(Writes):
 
     async def _put(self, queue: str, job: NewJob, left: Left) -> bool:
         (id_, data, options), now_ms = job, self._group.time.now_ms()
-        priority, delay_ms, _, _, carried = options or (1, 0, 0, "", None)
+        options = options or Options()
         self._last_us = max(self._last_us + 1, now_ms * 1000)
-        new = JobRow(priority, self._last_us, carried).delayed(delay_ms / 1000, now_ms)
+        new = JobRow(options.priority, self._last_us, options.carried)
+        new = new.delayed(options.delay_ms / 1000, now_ms)
         while True:
             room = commands.compare(f"{queue}*put", "version", "<", self._puts_max(queue), COUNTS)
             command = change(JobSnapshot(queue, id_), new, data, [room])

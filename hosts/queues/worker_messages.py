@@ -26,7 +26,7 @@ ITEM_BYTES: Final = 2400
 
 
 class PutOptions(NamedTuple):
-    """The options of a put. Clients of earlier releases send the first three."""
+    """The options of a put. A client sends them as a list, in this order."""
 
     priority: str
     delay_s: float
@@ -35,6 +35,11 @@ class PutOptions(NamedTuple):
     expires_s: float | None = None
     declared: dict[str, Any] | None = None
     """The options of the handle, which the put restores if the queue was deleted."""
+
+    @property
+    def is_basic(self) -> bool:
+        """Whether the job has only options that every release supports."""
+        return self == PutOptions(self.priority, self.delay_s, self.carried, declared=self.declared)
 
 
 class Source(Protocol):

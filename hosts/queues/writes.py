@@ -16,7 +16,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.machine import results
 from quorate.core.machine.commands import OFFERS_VERSION, Command, with_uploads
 from quorate.core.machine.jobs import job_commands
-from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Take
+from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Options, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.timestamped_records import read_stamped
@@ -46,7 +46,7 @@ def _size_of_command(declared: dict[str, Any] | None) -> int:
 def read_job(row: KvRecord) -> NewJob:
     """Decode a row of the outbox."""
     data, options = codec.loads(read_stamped(row.value)[1] or b"")
-    return row.key.partition("*")[2], data, options
+    return row.key.partition("*")[2], data, Options(*options) if options else None
 
 
 class Writes:

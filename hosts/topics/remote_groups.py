@@ -79,7 +79,8 @@ def policy_of(retry: Retry) -> Policy:
 
 
 def _retry_of(policy: Policy) -> Retry:
-    return Retry(policy[0], delay=policy[1], delay_max=policy[2])
+    tries, delay, delay_max = policy
+    return Retry(tries, delay=delay, delay_max=delay_max)
 
 
 def failed_of(position: int, failure: FailedAttempt) -> Failed:

@@ -37,8 +37,19 @@ OVERDUE: Final = 1
 REPEATED: Final = 2
 """This take was sent before, with an unknown outcome. It only recovers what that copy took."""
 
-Options = tuple[int, int, int, str, Any]
-"""(priority, delay in ms, ms until the job expires or 0, key or "", trace context)"""
+
+class Options(NamedTuple):
+    """The options of a new job. The log and the outbox store them as a list, in this order."""
+
+    priority: int = PRIORITIES.index("normal")
+    delay_ms: int = 0
+    expires_in_ms: int = 0
+    """0 if the job does not expire."""
+    key: str = ""
+    carried: Any = None
+    """The trace context."""
+
+
 NewJob = tuple[str, bytes, Options | None]
 """(ID, encoded value, options or None for the defaults)"""
 Report = tuple[str, int, str, Any]

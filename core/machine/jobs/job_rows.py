@@ -73,7 +73,8 @@ class QueueRules(NamedTuple):
         if stage >= len(self.stages) or not (own := self.stages[stage]):
             return self
         on = self.stages_on[stage] if stage < len(self.stages_on) else ""
-        return self._replace(tries=own[0], delay_s=own[1], delay_max_s=own[2], on=on)
+        tries, delay_s, delay_max_s, *_ = own
+        return self._replace(tries=tries, delay_s=delay_s, delay_max_s=delay_max_s, on=on)
 
 
 _PART_OF: Final = {"delay_s": "tries", "delay_max_s": "tries", "on": "tries", "stages_on": "stages"}

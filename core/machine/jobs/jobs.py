@@ -33,6 +33,7 @@ from quorate.core.machine.jobs.job_commands import (
     OUTBOX,
     OVERDUE,
     REPEATED,
+    Options,
     Report,
     Take,
     outbox_key,
@@ -61,7 +62,7 @@ UNCOUNTED_RESULT_BYTES_MAX: Final = 2048
 """A result with more bytes of IDs counts towards the limit of its session."""
 OFFER_TRIES_MIN: Final = 3
 """A crash before an offer is confirmed counts only with the next, which must not be the last."""
-_NORMAL: Final = 1
+_NORMAL: Final = Options().priority
 _NO_RESULT: Final = codec.encode_value(None)
 _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
 
@@ -137,7 +138,7 @@ class JobApplier:
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
         known: list[int] = []
         idle = self._idle_workers(queue)
-        if len({options[0] if options else _NORMAL for _, _, options in jobs}) > 1:
+        if len({Options(*options).priority if options else _NORMAL for _, _, options in jobs}) > 1:
             idle.close()  # a take chooses among priorities, and offers go by position
         for position, (id_, value, options) in enumerate(jobs):
             if table.find(queue, id_) is not None:

@@ -32,7 +32,6 @@ from quorate.hosts.membership.client_redirect import admin_address
 from quorate.hosts.settings.roles import demand
 from quorate.hosts.stalls.pings import ping
 
-OF_KEYS: Final = (*ops.KEY_WRITES, ops.GET, ops.RANGE)
 OTHERS: Final = (
     *(ops.ELECTION_CAMPAIGN, ops.ELECTION_RESIGN, ops.ELECTION_PROCLAIM),
     *(ops.NAME_REGISTER, ops.NAME_UNREGISTER, ops.NAME_UPDATE_META),
@@ -75,7 +74,7 @@ def _check_allowed(call: Call, command: Sequence[Any]) -> None:
             _check_namespace(compare[0])
         for inner in (*command[2], *command[3]):
             _check_allowed(call, inner)
-    elif op in OF_KEYS:
+    elif op in ops.OF_KEYS:
         if not _names_an_owner(command):
             _check_namespace(command[1])
         if op == ops.INCREMENT and not call.host.runtime.group.may_use(commands.INCREMENT_VERSION):
@@ -114,10 +113,9 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
 
 async def forget(call: Call, records: list[Any]) -> None:
     """Release the keys of a client's own commands, and the IDs under which this host acted."""
-    call.host.runtime.group.once.tracker.release(
-        record for record in records if type(record) is str
-    )
-    call.host.runtime.group.once.forget([record for record in records if type(record) is bytes])
+    once = call.host.runtime.group.once
+    once.tracker.release(record for record in records if type(record) is str)
+    once.forget([record for record in records if type(record) is bytes])
 
 
 async def read_time(call: Call) -> int | None:
@@ -184,9 +182,8 @@ def can_serve(host: Host) -> bool:
 async def watch(call: Call, space: Space, prefix: str, namespace: str | None, first: int) -> None:
     if space == "kv":
         _check_namespace(namespace)
-    await _send_events(
-        call, call.host.runtime.group.watch(space, prefix, namespace, first), first, None
-    )
+    changes = call.host.runtime.group.watch(space, prefix, namespace, first)
+    await _send_events(call, changes, first, None)
 
 
 async def watch_keys(call: Call, prefix: str, namespace: str, keys: list[str], first: int) -> None:
@@ -225,12 +222,10 @@ async def renew(call: Call, leases: list[int]) -> Any:
 
 
 async def granted(call: Call, kind: Kind, name: str, lease: int, owner: bytes) -> int | None:
-    place = ClaimId(kind, name, lease, owner)
-    if (
-        call.host.runtime.group.machine.claim_token(*place) is None
-    ):  # It may have used another member.
+    group, claim = call.host.runtime.group, ClaimId(kind, name, lease, owner)
+    if group.machine.claim_token(*claim) is None:  # The client may have used another member.
         await ready(call)
-    return await call.host.runtime.group.wait_granted(place, None)
+    return await group.wait_granted(claim, None)
 
 
 async def elected(call: Call, name: str, seen: tuple[int, bytes] | None, revision: int) -> Any:

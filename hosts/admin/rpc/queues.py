@@ -13,13 +13,12 @@ from quorate.core.pagination import PageBudget
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.model.value_validation import check_size
 from quorate.hosts.queues import checks
-from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer, Kind
+from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer
 from quorate.hosts.queues.job_service import PAGE_BYTES, Jobs, checked_report
-from quorate.hosts.queues.worker_messages import PutOptions, Turn, View
+from quorate.hosts.queues.worker_messages import PutOptions, Report, Turn, View
 
 SILENT_WORKER_S: Final = 1.5
 """A client with an open call sends a pulse twice a second."""
-SentTake = tuple[int, int, int, int, int, int, int, int, str, int, dict[str, Any] | None]
 
 
 def _jobs(call: Call) -> Jobs:
@@ -30,33 +29,33 @@ def _checked_job(id_: str, data: bytes) -> tuple[str, bytes]:
     return checks.job_id(id_), check_size(data, "a job")
 
 
+def _check_declared(rules: dict[str, Any] | None) -> None:
+    """Refuse invalid options of a queue, which would fail the other calls that share a command."""
+    if rules is not None:
+        check_rules(rules)
+        checks.rules(rules)
+
+
 async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> None:
     await _jobs(call).set_rules(call.left_s, queue, given)
 
 
-async def put(call: Call, queue: str, id_: str, data: bytes, how: tuple[str, float, Any]) -> Any:
-    return await _jobs(call).put(
-        call.left_s, checks.name(queue), *_checked_job(id_, data), PutOptions(*how)
-    )
+async def put(call: Call, queue: str, id_: str, data: bytes, basic: tuple[str, float, Any]) -> Any:
+    """Add a job with the options of the first release. All others arrive through `put_many`."""
+    queue, job = checks.name(queue), _checked_job(id_, data)
+    return await _jobs(call).put(call.left_s, queue, *job, PutOptions(*basic))
 
 
 async def put_many(
-    call: Call,
-    queue: str,
-    jobs: list[tuple[str, bytes]],
-    how: tuple[str, float, Any, str | None, float | None, dict[str, Any] | None],
+    call: Call, queue: str, jobs: list[tuple[str, bytes]], options: PutOptions
 ) -> Any:
-    if how[-1] is not None:  # invalid options would fail the other puts of the command
-        check_rules(how[-1])
-        checks.rules(how[-1])
-    jobs = [_checked_job(*job) for job in jobs]
+    _check_declared(options.declared)
+    queue, jobs = checks.name(queue), [_checked_job(*job) for job in jobs]
     if len(jobs) == 1:  # it can share a command with the jobs of other calls
-        job = await _jobs(call).put(call.left_s, checks.name(queue), *jobs[0], PutOptions(*how))
+        job = await _jobs(call).put(call.left_s, queue, *jobs[0], options)
         count, known = 1, [job] if job else []
     else:
-        count, known = await _jobs(call).put_many(
-            call.left_s, checks.name(queue), jobs, PutOptions(*how)
-        )
+        count, known = await _jobs(call).put_many(call.left_s, queue, jobs, options)
     if not known or call.client.release in ("", OLD_RELEASE):  # earlier ones expect only the count
         return count
     return count, _fitting(known)
@@ -74,15 +73,12 @@ async def take(call: Call, queue: str, stage: int, ttl_s: float) -> Any:
         return await _jobs(call).old_workers.take(queue, stage, ttl_s)
 
 
-async def announce(
-    call: Call, process: int, consumers: list[tuple[str, int, Kind, int, float]]
-) -> None:
+async def announce(call: Call, process: int, consumers: list[Consumer]) -> None:
     """Replace what the host knows about the client's consumers."""
-    checked = [
-        Consumer(checks.name(queue), checks.stage(stage), kind, slots, idle_s)
-        for queue, stage, kind, slots, idle_s in consumers[:CONSUMERS_MAX]
-    ]
-    call.client.announce(process, checked)
+    for consumer in consumers[:CONSUMERS_MAX]:
+        checks.name(consumer.queue)
+        checks.stage(consumer.stage)
+    call.client.announce(process, consumers[:CONSUMERS_MAX])
 
 
 async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
@@ -101,19 +97,14 @@ async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
         turn.cancel()
 
 
-async def exchange(
-    call: Call, queue: str, reports: list[tuple[str, int, Verb, Any]], take: SentTake | None
-) -> Any:
+async def exchange(call: Call, queue: str, reports: list[Report], take: Take | None) -> Any:
     """Return the jobs taken."""
-    checked = [checked_report(*one) for one in reports]
-    asked = None if take is None else Take(*take)
-    if asked is not None and asked.declared is not None:
-        check_rules(asked.declared)
-        checks.rules(asked.declared)
-    jobs = await _jobs(call).exchange(call.left_s, checks.name(queue), checked, asked)
+    checked = [checked_report(*report) for report in reports]
+    _check_declared(take.declared if take else None)
+    jobs = await _jobs(call).exchange(call.left_s, checks.name(queue), checked, take)
     # A client that polls may disconnect before it has announced that.
-    if asked and asked.count and not asked.id and not (asked.waiter and call.client.release):
-        call.client.observed.asked(queue, asked.stage, wait=bool(asked.waiter))
+    if take and take.count and not take.id and not (take.waiter and call.client.release):
+        call.client.observed.asked(queue, take.stage, wait=bool(take.waiter))
     return _fitting(jobs)
 
 

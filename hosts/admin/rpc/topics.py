@@ -21,10 +21,10 @@ Sent = tuple[str, bytes, tracing.Carried]
 
 
 def _topic(call: Call, where: Where) -> Topic[Any]:
-    options: Any = where[1]
+    name, options = where
     if any(value is not None for value in options.values()):
-        demand("application", call.role, f"setting the retention of topic {where[0]!r:.60}")
-    return call.host.topic(where[0], **options)
+        demand("application", call.role, f"setting the retention of topic {name!r:.60}")
+    return call.host.topic(name, **options)
 
 
 async def publish(
@@ -59,16 +59,16 @@ async def watch(call: Call, where: Where, pattern: str, after: int | str) -> Non
         await call.put((piece, reader.cursor))
 
 
-async def wait(call: Call, which: tuple[str, str, str], state: State, seconds: float) -> bool:
-    with call.host.runtime.topics.delegated(ConsumerGroupId(*which), state) as share:
+async def wait(call: Call, group: ConsumerGroupId, state: State, seconds: float) -> bool:
+    with call.host.runtime.topics.delegated(group, state) as share:
         return await share.wait(min(seconds, call.left_s))
 
 
-async def run_round(call: Call, which: tuple[str, str, str], options: Options, state: State) -> Any:
+async def run_round(call: Call, group: ConsumerGroupId, options: Options, state: State) -> Any:
     topics = call.host.runtime.topics
-    with topics.delegated(ConsumerGroupId(*which), state) as share:
-        if given := check_options(which[0], {**options}):
-            topics.declared.options(which[0], given)
+    with topics.delegated(group, state) as share:
+        if given := check_options(group.topic, {**options}):
+            topics.declared.options(group.topic, given)
         return await share.run(call.left_s)
 
 

@@ -1,0 +1,137 @@
+"""Follows every option of a put from each entry point to the stored job."""
+
+import inspect
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core import codec
+from quorate.core.machine.jobs import job_commands
+from quorate.core.old_releases import Unsupported
+from quorate.hosts.admin.rpc import queues as handlers
+from quorate.hosts.admin.rpc.call import checked
+from quorate.hosts.api import queues as http
+from quorate.hosts.client.queues import RemoteJobs
+from quorate.hosts.queues.job_service import PLAIN, _options
+from quorate.hosts.queues.worker_messages import PutOptions
+from tests.scenarios import FAST, run_scenario
+
+SAMPLES = {
+    "priority": "high",
+    "delay": 60.0,
+    "carried": {"traceparent": "00"},
+    "key": "tenant",
+    "expires": 600.0,
+    "declared": {"jobs_max": 7},
+}
+"""A value other than the default for each option."""
+FIRST_RELEASE = ("priority", "delay_s", "carried")
+RELEASED = (*FIRST_RELEASE, "key", "expires_s", "declared")
+
+
+def sample(option):
+    name = option.removesuffix("_s")
+    assert name in SAMPLES, f"add a value for {name!r} to SAMPLES in {__file__}"
+    return SAMPLES[name]
+
+
+def keywords(method):
+    parameters = inspect.signature(method).parameters.values()
+    names = {parameter.name for parameter in parameters if parameter.kind == parameter.KEYWORD_ONLY}
+    return names - {"delivery"}  # which applies only in a turn or a run
+
+
+KEYWORDS = sorted(keywords(quorate.Queue.put) | keywords(quorate.Queue.put_many))
+
+
+class Link(Mock):
+    """Passes a client's calls through the codec and the host's handlers to `jobs`."""
+
+    async def change(self, name, _left_s, *args):
+        if self.is_old and name != "jobs.put":
+            raise Unsupported(name)
+        self.sent = codec.loads(codec.dumps(args))
+        handler, call = getattr(handlers, name.removeprefix("jobs.")), Mock()
+        call.host.runtime.queues = self.jobs
+        return await handler(call, *checked(handler, self.sent, name))
+
+
+def send(options, method="put", *, is_old=False):
+    """Return the options as they were on the wire, and as the host's `Jobs` received them."""
+    jobs = AsyncMock(**{"put.return_value": None, "put_many.return_value": (2, [])})
+    link = Link(is_old=is_old, jobs=jobs)
+    values = ("a", b"\0") if method == "put" else ([("a", b"\0"), ("b", b"\0")],)
+
+    async def put():
+        await getattr(RemoteJobs(Mock(link=link)), method)(5, "q", *values, options)
+
+    run_scenario(put())
+    return link.sent[-1], getattr(jobs, method).call_args.args[-1]
+
+
+@pytest.mark.parametrize("method", ["put", "put_many"])
+def test_every_keyword_changes_the_stored_job(method):
+    missing = set(KEYWORDS) - keywords(getattr(quorate.Queue, method))
+    assert not missing, f"add {missing} to Queue.{method}"
+
+    async def stored(host, **options):
+        put = await getattr(host.queue("q"), method)([1], **options)
+        row, _ = host.machine.jobs.get("q", (put if method == "put" else put[0]).id)
+        return row._replace(at_us=0, revision=0)
+
+    async def compare():
+        async with VirtualCluster.local(1, **FAST) as cluster:
+            host = cluster.hosts["a"]
+            for name in KEYWORDS:
+                assert await stored(host, **{name: sample(name)}) != await stored(host), (
+                    f"Queue.{method} drops {name}=: pass it through PutOptions, "
+                    "job_service._options, job_commands.Options and JobApplier.put"
+                )
+
+    run_scenario(compare())
+
+
+@pytest.mark.parametrize("request_type", [http.PutJob, http.PutJobs])
+def test_http_passes_on_every_keyword(request_type):
+    missing = set(KEYWORDS) - set(request_type.__struct_fields__)
+    assert not missing, f"add {missing} to {request_type.__name__} in hosts/api/queues.py"
+    given = {name: sample(name) for name in KEYWORDS}
+    passed = http._put_options(Mock(change={}), SimpleNamespace(**given))
+    assert passed == given, "_put_options in hosts/api/queues.py drops an option"
+
+
+@pytest.mark.parametrize("method", ["put", "put_many"])
+@pytest.mark.parametrize("field", PutOptions._fields)
+def test_an_option_of_a_client_reaches_the_host(field, method):
+    options = PLAIN._replace(**{field: sample(field)})
+    assert send(options, method)[1] == options, f"RemoteJobs.{method} drops {field}"
+
+
+@pytest.mark.parametrize("field", PutOptions._fields)
+def test_an_option_that_an_old_host_lacks_is_refused(field):
+    options = PLAIN._replace(**{field: sample(field)})
+    if field in (*FIRST_RELEASE, "declared"):  # such a host deletes no queue, so restores none
+        assert send(options, is_old=True)[0] == [getattr(options, name) for name in FIRST_RELEASE]
+    else:
+        with pytest.raises(quorate.NotCommitted, match="upgrade the hosts"):
+            send(options, is_old=True)
+
+
+def test_a_host_refuses_an_option_of_a_later_release():
+    with pytest.raises(quorate.UsageError):
+        send((*PLAIN, "unknown"), "put_many")
+
+
+def test_released_options_keep_their_encoding():
+    advice = "released hosts refuse any other list: omit a new field while it has its default"
+    options = PutOptions(**{field: sample(field) for field in RELEASED})
+    for method in ("put", "put_many"):
+        assert send(options, method)[0] == list(map(sample, RELEASED)), f"RemoteJobs: {advice}"
+    stored = [0, 60_000, 600_000, "tenant", sample("carried")]
+    assert codec.dumps(_options(options)) == codec.dumps(stored), f"Options: {advice}"
+    assert _options(PLAIN._replace(declared=sample("declared"))) is None
+    take = job_commands.exchange("q", 1, [], job_commands.Take(1, 2, 3, 4))[-1]
+    assert take == (1, 2, 3, 4, 0, 0, 0, 0, "", 0, None), f"Take: {advice}"
