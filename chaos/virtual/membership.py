@@ -31,7 +31,7 @@ class Operator:
     def __init__(self, world: World) -> None:
         self._world = world
         self._busy_until = 0.0
-        self._asked_until = 0.0
+        self._asked_until = self._transfer_until = 0.0
         self._has_changed = False
         self.kinds: dict[str, Kind] = {word: getattr(self, word) for word in (*CHANGES, "leave")}
 
@@ -133,6 +133,7 @@ class Operator:
         leader = self._world.leader()
         if leader is not None and leader.awake:
             to = rng.choice([None, *(one for one in self._world.machines if one != leader.id)])
+            self._transfer_until = self._world.now + ASK_S
             self._ask(
                 leader,
                 f"hand over to {to}",
@@ -179,6 +180,8 @@ class Operator:
 
     def missing(self, nemesis: Nemesis) -> str:
         """Take one step towards making all hosts voters. Return what is missing, or ""."""
+        if self._world.now < self._transfer_until:
+            return "a transfer may still cause an election"
         if not self._has_changed:
             return ""
         known = self._members()

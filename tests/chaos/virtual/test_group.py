@@ -17,3 +17,7 @@ def test_every_seed_holds() -> None:
     assert sum(report.counts["writes"] for report in reports) > 30 * SEEDS
     assert sum(report.counts["reads"] for report in reports) > 10 * SEEDS
     assert sum(report.counts["locks"] for report in reports) > SEEDS
+
+
+def test_a_transfer_that_outlasts_the_faults_is_no_unrest() -> None:
+    assert TASK.run(TASK.options(8300022)).findings == []
