@@ -12,10 +12,11 @@ unexport PYTHONDONTWRITEBYTECODE
 
 LAYERS := core hosts consistency chaos bench
 SLOWEST := --durations 30
+OMIT :=
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-python test-replay test-frameworks test-live test-computed check check-types check-rules soak bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-rest cpu-times test-python test-replay test-frameworks test-live test-computed check check-types check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -34,18 +35,24 @@ $(READY): requirements.lock pyproject.toml
 demo: $(READY) ## start three hosts, kill the leader under load, and verify that no write is lost
 	$(PY) -m quorate demo
 
-test: $(READY) ## run the suite, including at least 20 kill -9 crashes and six chaos runs
-	$(PY) -m quorate chaos install-toxiproxy
-	$(PY) -m pytest -m timed
-	@$(MAKE) --no-print-directory -j2 --output-sync=target test-live test-computed
+test: $(READY) ## test every layer in five minutes, with real sockets and kill -9
+	$(PY) -m pytest -n 2 --dist loadfile -m "quick and not computed"
+	$(PY) -m pytest -n 2 --dist worksteal -m "quick and computed"
 
-test-quick: $(READY) ## a sample of every layer, in under two minutes
-	$(PY) -m pytest -n 2 --dist loadfile -m quick
+test-quick: test
+
+test-rest: $(READY) ## run the other tests, including 20 kill -9 crashes and six chaos runs (needs Go)
+	$(PY) -m quorate chaos install-toxiproxy
+	$(PY) -m pytest -m "timed and not quick"
+	@$(MAKE) --no-print-directory -j2 test-live test-computed OMIT=quick
+
+cpu-times: $(READY) ## measure the computed tests again, so that `make test` omits the expensive ones
+	$(PY) -m pytest -n 2 $(BY_ONE) -m computed --record-cpu-times
 
 # Each Python version gets its own environment, such as .venv-3.14, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 test-python: ## run the whole suite on another Python: make test-python PYTHON=/path/to/python3.14
-	@$(MAKE) --no-print-directory test PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
+	@$(MAKE) --no-print-directory test test-rest PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
 
 test-replay: $(READY) ## test the replay on another Python, and resume the runs of each Python on the other
 	@$(MAKE) --no-print-directory setup PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
@@ -56,11 +63,11 @@ test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run
 	$(PY) -m tests.suites
 
 test-live: $(READY)
-	$(PY) -m pytest -m sockets; sockets=$$?; \
-	$(PY) -m pytest -n 3 --dist loadgroup -m processes $(SLOWEST) && exit $$sockets
+	$(PY) -m pytest -m "sockets$(if $(OMIT), and not $(OMIT))"; sockets=$$?; \
+	$(PY) -m pytest -n 3 --dist loadgroup -m "processes$(if $(OMIT), and not $(OMIT))" $(SLOWEST) && exit $$sockets
 
 test-computed: $(READY)
-	nice -n 19 $(PY) -m pytest -n 2 $(BY_ONE) -m computed $(SLOWEST)
+	nice -n 19 $(PY) -m pytest -n 2 $(BY_ONE) -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
 
 check: $(READY) ## lint, format, strict types, layer rules, the documentation site
 	$(PY) -m ruff check $(CODE)
@@ -84,16 +91,24 @@ docs: $(READY) ## build the manual and the API reference into build/site
 screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Chromium, 15 minutes)
 	$(PY) docs/tools/screenshot.py
 
-# A test that got too little processor time is invalid (exit code 4), and is repeated alone.
-MATRIX := $(PY) -m quorate chaos suite --seconds 20 --folder build/matrix --page chaos/RESULTS.md
-soak: $(READY) ## add the long tests: tests/slow.txt, 500 kill -9 crashes, more seeds and crash images, the chaos matrix
+soak: soak-tests soak-matrix soak-load ## run the next three targets, which takes hours
+
+soak-tests: $(READY) ## all tests, with tests/slow.txt, 500 kill -9 crashes, more seeds and crash images
 	$(PY) -m quorate chaos install-toxiproxy
-	QUORATE_SOAK=1 $(PY) -m pytest -m timed
+	QUORATE_SOAK=1 $(PY) -m pytest -m "timed"
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-live
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-computed
-	$(PY) -m tests.hosts.admin.fuzz
+
+# A test that got too little processor time is invalid (exit code 4), and is repeated alone.
+MATRIX := $(PY) -m quorate chaos suite --seconds 20 --folder build/matrix --page chaos/RESULTS.md
+soak-matrix: $(READY) ## every chaos workload under every fault
+	$(PY) -m quorate chaos install-toxiproxy
 	rm -rf build/matrix
 	$(MATRIX) --jobs 3 || { test $$? = 4 && $(MATRIX) --resume; }
+
+soak-load: $(READY) ## fuzz the HTTP API, kill hosts under 500 runs, and look for leaks
+	$(PY) -m quorate chaos install-toxiproxy
+	$(PY) -m tests.hosts.admin.fuzz
 	$(PY) -m quorate.chaos.live.runner.storm
 	$(PY) -m quorate.chaos.virtual.endurance --minutes 60
 	$(PY) -m tests.live.churn --minutes 20

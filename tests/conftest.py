@@ -23,7 +23,7 @@ from hypothesis import Phase, settings
 from hypothesis.internal.conjecture import providers
 
 from quorate.hosts.settings.interpreter import tune_interpreter
-from tests import async_tests, fair_time, groups, slow_tests
+from tests import async_tests, cpu_times, fair_time, groups, slow_tests
 from tests.loopback import plugin as loopback_plugin
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
@@ -42,10 +42,16 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_addoption(parser):
+    parser.addoption("--record-cpu-times", action="store_true", help="rewrite tests/cpu_times.txt")
+
+
 def pytest_configure(config):
     config.pluginmanager.register(async_tests)
     config.pluginmanager.register(groups)
     config.pluginmanager.register(loopback_plugin)
+    if config.getoption("--record-cpu-times", default=False):
+        config.pluginmanager.register(cpu_times.Recorder())
     slow_tests.selected_parts(os.environ)  # refuse a wrong value before anything is collected
 
 

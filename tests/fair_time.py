@@ -51,3 +51,12 @@ def install() -> FairTime:
     asyncio.BaseEventLoop.time = lambda self: fair.now()  # type: ignore[method-assign]
     SystemClock.monotonic = lambda self: fair.now()  # type: ignore[method-assign]
     return fair
+
+
+def install_wall_clock(monkeypatch) -> None:
+    """Make the hosts' wall clock stop too, for a test that compares Unix times exactly.
+
+    Otherwise it runs ahead of the cluster time, and shifts every time that a host converts.
+    """
+    offset_s = time.time() - SystemClock().monotonic()
+    monkeypatch.setattr(SystemClock, "wall", lambda clock: offset_s + clock.monotonic())

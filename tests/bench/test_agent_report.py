@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from quorate.bench.cases import agents_calls, agents_state
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.report.summary_stats import summary
 from tests.bench.support import lines_of
-
-pytestmark = pytest.mark.processes
 
 SYSTEMS: dict[str, Any] = {
     "quorate": {"configuration": {"version": "0.1.0"}},

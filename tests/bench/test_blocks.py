@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import re
 
-import pytest
-
 from quorate.bench.report.blocks import Heading, Lines, Prose, Table, as_html, as_markdown, as_text
 from quorate.bench.report.document import report
 from quorate.bench.tools import profiler
 from tests.bench.support import result
-
-pytestmark = pytest.mark.processes
 
 
 def test_a_table_has_the_same_cells_in_every_format() -> None:

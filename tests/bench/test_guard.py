@@ -11,8 +11,6 @@ import pytest
 from quorate.bench.guard import check as guard
 from quorate.bench.guard.count import WorkCounter
 
-pytestmark = pytest.mark.processes
-
 STEPS = "steps of the interpreter, 64 at once"
 FRAMES = "frames, 64 at once"
 EXPECTED = {STEPS: 3000.0, FRAMES: 0.0625}

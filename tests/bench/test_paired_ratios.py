@@ -15,8 +15,6 @@ from quorate.bench.load.closed_loop import Load
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.report.figures import cells
 
-pytestmark = pytest.mark.processes
-
 
 def test_the_sides_take_turns_to_go_first_after_a_discarded_round() -> None:
     clock = count()

@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from quorate.bench.__main__ import main
 from quorate.bench.plots.report_folder import PICTURES, write
 from tests.bench.support import RELEASED, result
-
-pytestmark = pytest.mark.processes
 
 
 def test_a_result_file_of_a_release_gets_every_plot(tmp_path: Path) -> None:

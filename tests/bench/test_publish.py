@@ -11,8 +11,6 @@ from quorate.bench import measure, results_file
 from quorate.bench.report import publish
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.processes
-
 
 def test_the_pages_show_the_stored_result() -> None:
     for path, text in publish.pages(publish.read_run(publish.RESULT)).items():

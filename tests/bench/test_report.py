@@ -16,8 +16,6 @@ from quorate.bench.report.compare import PARTS, compare
 from quorate.bench.report.document import report
 from tests.bench.support import RELEASED, result, writes
 
-pytestmark = pytest.mark.processes
-
 
 def test_a_row_is_the_median_of_the_repetitions_and_its_ratio_to_ours() -> None:
     text = as_text(report(result()))

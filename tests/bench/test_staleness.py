@@ -9,8 +9,6 @@ import pytest
 
 from quorate.bench.load.staleness import Ages, Read, WriteTimes, ages
 
-pytestmark = pytest.mark.processes
-
 MS = 1_000_000
 WRITTEN = [WriteTimes(n * 10 * MS, n * 10 * MS + 2 * MS) for n in range(10)]
 """Version 1 is acknowledged at 2 ms, version 2 at 12 ms, …"""

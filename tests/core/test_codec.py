@@ -16,8 +16,6 @@ from hypothesis import strategies as st
 from quorate.core import codec
 from quorate.core.errors import UsageError
 
-pytestmark = pytest.mark.sockets
-
 SCALARS = (
     st.none()
     | st.booleans()

@@ -19,8 +19,6 @@ from quorate.core.errors import Unreadable, UsageError
 from quorate.core.value_checks import VALUE_DEPTH_MAX
 from tests.core.any_value import VALUES, comparable, nested
 
-pytestmark = pytest.mark.sockets
-
 NOON = dt.datetime(2026, 1, 1, 12, tzinfo=dt.UTC)
 HALF_A_MINUTE = dt.timezone(dt.timedelta(seconds=30))
 

@@ -1,7 +1,11 @@
 """`Chat.delete` through the sync API, on a host and on a client."""
 
+import pytest
+
 import quorate.ai
 import quorate.sync
+
+pytestmark = pytest.mark.sockets
 
 
 class Assistant(quorate.ai.Chat):

@@ -12,6 +12,8 @@ from quorate.core.machine.limits import REQUEST_OVERHEAD_BYTES
 from quorate.core.machine.store import REQUESTS
 from tests.scenarios import run_real
 
+pytestmark = pytest.mark.sockets
+
 started = []
 
 

@@ -146,6 +146,7 @@ class Town:
             assert self.counted <= dump["likes"] <= self.tried, "the counter is wrong"
 
 
+@pytest.mark.quick
 def test_nothing_acknowledged_is_lost_by_kills(tmp_path: Path) -> None:
     asyncio.run(kills(tmp_path, random.Random(os.environ.get("QUORATE_SEED"))))
 

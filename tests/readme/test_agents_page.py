@@ -5,12 +5,8 @@ from __future__ import annotations
 import inspect
 import re
 
-import pytest
-
 import quorate
 from tests.tidy.source import ROOT
-
-pytestmark = pytest.mark.processes
 
 PAGE = (ROOT / "docs/reference/agents.md").read_text(encoding="utf-8")
 

@@ -20,8 +20,6 @@ from quorate.hosts.cli.parser import build
 from tests.readme.words import EVERYWHERE, commands
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.processes
-
 ELSEWHERE = ("host", "virtual")
 """Their options have pages of their own: `test_cluster_page.py`, and below."""
 

@@ -23,12 +23,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from textwrap import dedent
 
-import pytest
-
 from tests.readme.api import INTERNAL, Function, exported, is_ours, members, node_of, public
 from tests.tidy.source import ROOT
-
-pytestmark = [pytest.mark.processes, pytest.mark.quick]
 
 MAIN = {
     *("Agent", "AgentState", "Agents", "Barrier", "Breaker", "Cache", "Chat", "Client", "Cluster"),

@@ -10,8 +10,6 @@ import quorate
 from quorate.core import errors
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.processes
-
 PAGE = (ROOT / "docs/reference/errors.md").read_text(encoding="utf-8")
 FAMILIES = {
     "Usage errors": errors.UsageError,

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import re
 
-import pytest
-
 from tests.tidy.source import ROOT
-
-pytestmark = pytest.mark.processes
 
 DOCS = ROOT / "docs"
 NAMES = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}

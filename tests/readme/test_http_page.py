@@ -10,8 +10,6 @@ from quorate.hosts.api import queues
 from tests.readme.reference import PAGES
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.processes
-
 
 @pytest.mark.parametrize("page", PAGES)
 def test_the_tables_are_current(page: str) -> None:

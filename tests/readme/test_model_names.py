@@ -9,8 +9,6 @@ from pydantic_ai.models import known_model_names
 from tests.readme.pages import PAGES
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.processes
-
 NAME = re.compile(r"\b(?:claude|gpt|gemini)-[a-z0-9][a-z0-9.-]*[a-z0-9]")
 
 

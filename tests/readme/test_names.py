@@ -10,8 +10,6 @@ import quorate
 from quorate.core.public_api import internal_names
 from tests.readme.pages import PAGES
 
-pytestmark = pytest.mark.processes
-
 
 def code(text: str) -> set[str]:
     """All words that a page sets as code."""

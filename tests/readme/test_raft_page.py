@@ -8,8 +8,6 @@ import pytest
 
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.processes
-
 PAGE = (ROOT / "docs/internals/raft.md").read_text(encoding="utf-8")
 ROWS = re.findall(r"^\| (S\d+) \| .+ \| (.+?) \|$", PAGE, flags=re.MULTILINE)
 PLACES = sorted({place for _, cell in ROWS for place in re.findall(r"`(.+?)`", cell)})

@@ -3,10 +3,6 @@
 import re
 from pathlib import Path
 
-import pytest
-
-pytestmark = pytest.mark.processes
-
 ROOT = Path(__file__).parents[2]
 
 

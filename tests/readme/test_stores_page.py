@@ -11,8 +11,6 @@ from quorate.consistency.store.levels import UPDATE_LEVELS
 from tests.readme.store_guarantees import LEVELS, MIXED, levels_table, mixed_table
 from tests.tidy.source import ROOT
 
-pytestmark = pytest.mark.processes
-
 PAGE = (ROOT / "docs/reference/stores.md").read_text(encoding="utf-8")
 
 CHECKED = sorted({one for row in (*LEVELS, *MIXED) for one in row.checked_by})

@@ -6,8 +6,6 @@ import pytest
 
 from tests.readme.pages import PAGES, page_id
 
-pytestmark = [pytest.mark.processes, pytest.mark.quick]
-
 GUIDES = [page for page in PAGES if page.parent.name == "guide"]
 EARLIER_RELEASE = re.compile(
     r"78b4aa7|c28c9a2|faa06acc|f6475690|\b(?:earlier|older|previous|former)\s+releases?\b",

@@ -11,8 +11,6 @@ from tests.tidy import rules
 from tests.tidy.cycles import KNOWN_CYCLES, cycles, too_many
 from tests.tidy.source import ROOT, Finding, Source, python_sources, text_sources
 
-pytestmark = pytest.mark.quick
-
 Rule = Callable[[Source], list[Finding]]
 
 

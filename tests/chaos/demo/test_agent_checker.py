@@ -13,8 +13,6 @@ from quorate.chaos.demo.view import View
 from quorate.core.errors import Timeout
 from tests.chaos.workloads.written import Pen
 
-pytestmark = pytest.mark.processes
-
 SHOP = "shop:1"
 GOOD = {
     # (total, epoch), or the outcome of a sale that was not acknowledged

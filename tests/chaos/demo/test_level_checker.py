@@ -12,8 +12,6 @@ from quorate.chaos.demo.level_checker import find, guarantees
 from quorate.chaos.demo.level_tables import tables
 from quorate.chaos.demo.view import View
 
-pytestmark = pytest.mark.processes
-
 Scene = dict[str, Any]
 
 

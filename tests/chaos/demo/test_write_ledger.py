@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from quorate.chaos.demo.write_ledger import Copy, Ledger, Ranges
 from quorate.chaos.demo.write_workload import key_of, prefix_of, value_of
 from quorate.chaos.process import json_lines
-
-pytestmark = pytest.mark.processes
 
 
 def ledger(*acked: list[Any], unknown: tuple[list[Any], ...] = ()) -> Ledger:

@@ -6,14 +6,10 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
-
 from quorate import Agent
 from quorate.core.errors import Fenced, OutcomeUnknown
 from quorate.hosts.host import Host
 from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
-
-pytestmark = pytest.mark.quick
 
 SLOW_S = 0.05
 LATE_S = 0.1

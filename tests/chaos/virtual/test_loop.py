@@ -7,12 +7,8 @@ import gc
 import warnings
 from collections.abc import Callable
 
-import pytest
-
 from quorate.chaos.virtual.loop import IncarnationLoop
 from quorate.chaos.virtual.time import EventQueue, Incarnation, MachineClock, Process
-
-pytestmark = pytest.mark.quick
 
 
 def warned(scenario: Callable[[IncarnationLoop, Incarnation, EventQueue], object]) -> list[str]:

@@ -13,8 +13,6 @@ from quorate.chaos.workloads.catalogue import workload_of
 from quorate.consistency.check.verdict import Verdict
 from tests.chaos.workloads.written import Pen
 
-pytestmark = pytest.mark.quick
-
 
 def register(pen: Pen, bad: bool) -> None:
     pen.ok("a", "write", "r", "1", witness=(1, 5, 2))

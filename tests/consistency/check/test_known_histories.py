@@ -9,8 +9,6 @@ from quorate.consistency.check.models import CHECKERS, Options, check
 from tests.consistency.check import known_graph, known_linear, known_weak
 from tests.consistency.check.history_builder import Case, history
 
-pytestmark = pytest.mark.quick
-
 CASES: list[Case] = [*known_linear.CASES, *known_graph.CASES, *known_weak.CASES]
 
 

@@ -12,8 +12,6 @@ from quorate.consistency import crdt
 from quorate.core import codec
 from quorate.core.errors import UsageError
 
-pytestmark = pytest.mark.quick
-
 STEPS = st.lists(
     st.tuples(
         st.sampled_from(("a", "b")),

@@ -22,7 +22,7 @@ from quorate import (
 )
 from tests.consistency.store.conftest import StoreCluster, everywhere, until
 
-pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="harness")]
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 @dataclass

@@ -12,7 +12,7 @@ from quorate.core.raft.reject_reasons import Refusal
 from tests.core.group.fakes import Bench
 from tests.core.group.virtual import run_virtual
 
-pytestmark = [pytest.mark.quick, pytest.mark.runner(run=run_virtual)]
+pytestmark = pytest.mark.runner(run=run_virtual)
 
 
 async def test_one_round_serves_all_reads_of_a_turn() -> None:

@@ -19,8 +19,6 @@ from quorate.core.machine.commands import UnsupportedCommand
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.properties import random_log
 
-pytestmark = pytest.mark.quick
-
 BIG = limits.VALUE_BYTES_MAX + 1
 LONG = "k" * (limits.KEY_BYTES_MAX + 1)
 

@@ -19,8 +19,6 @@ from quorate.core.machine.results import (
 )
 from tests.core.machine.harness import MachineHarness
 
-pytestmark = pytest.mark.quick
-
 ANN, BOB, CID = 101, 102, 103
 
 

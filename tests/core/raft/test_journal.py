@@ -18,8 +18,6 @@ from quorate.core.raft.entries import NO_OP_COMMAND, pack_configuration
 from quorate.core.raft.journal import BASE_INDEX, TABLES, Journal
 from quorate.core.raft.members import Configuration, Member
 
-pytestmark = pytest.mark.quick
-
 
 class Handle:
     def __init__(self) -> None:

@@ -10,8 +10,6 @@ import pytest
 from quorate.core.errors import InvariantBroken, LimitExceeded, Stopped, UsageError
 from tests.core.storage.storage_tools import Bench, lmdb_bench, memory_bench, redo_bench
 
-pytestmark = pytest.mark.quick
-
 of_states = pytest.mark.parametrize("bench", ["lmdb", "memory"], indirect=True)
 
 

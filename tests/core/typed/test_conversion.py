@@ -14,8 +14,6 @@ from pydantic import BaseModel
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError, WrongType
 
-pytestmark = pytest.mark.sockets
-
 
 class Colour(enum.Enum):
     RED = "red"

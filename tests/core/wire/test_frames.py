@@ -23,8 +23,6 @@ from quorate.core.wire.frames import (
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.send_queues import SendQueues
 
-pytestmark = [pytest.mark.sockets, pytest.mark.quick]
-
 LIMITS = WireLimits(
     chunk_bytes=64,
     frame_bytes_max=256,

@@ -26,8 +26,6 @@ from quorate.core.wire.handshake import (
 )
 from quorate.core.wire.peer_metadata import checked
 
-pytestmark = [pytest.mark.sockets, pytest.mark.quick]
-
 SECRET = SharedSecret(b"0123456789abcdef")
 A = LocalIdentity("a", "tests", b"A" * 16, SECRET)
 B = LocalIdentity("b", "tests", b"B" * 16, SECRET)

@@ -12,7 +12,7 @@ from quorate.core.errors import ConfigError, InvariantBroken, LimitExceeded
 from quorate.core.wire import Lane, NoAuth, ProtocolError, WireLimits, heartbeat_threads
 from tests.core.wire.hosts import QUICK, SECRET, Proxy, cluster, connected, make, run, until
 
-pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
+pytestmark = [pytest.mark.sockets, pytest.mark.quick, pytest.mark.runner(run=run)]
 
 MIB = 1024 * 1024
 

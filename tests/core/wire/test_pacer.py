@@ -12,8 +12,6 @@ from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.pacer import Pacer
 from quorate.core.wire.send_queues import SendQueues
 
-pytestmark = pytest.mark.sockets
-
 
 class Path:
     """A link with unlimited buffers, and a sender that always has a backlog."""

@@ -10,8 +10,6 @@ from quorate.core.wire.duplicate_ids import decide
 from quorate.core.wire.handshake import AuthenticatedPeer, Code
 from quorate.core.wire.liveness import PENDING_PINGS_MAX, PeerLiveness
 
-pytestmark = pytest.mark.sockets
-
 
 @pytest.mark.parametrize(
     ("text", "parts"),

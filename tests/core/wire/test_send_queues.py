@@ -9,8 +9,6 @@ from quorate.core.wire.frames import HEADER_BYTES, Kind, number_frame
 from quorate.core.wire.limits import Lane, WireLimits
 from quorate.core.wire.send_queues import CONTROL_FRAMES_MAX, OVERHEAD_BYTES, SendQueues
 
-pytestmark = pytest.mark.sockets
-
 LIMITS = WireLimits(
     chunk_bytes=100,
     frame_bytes_max=200,

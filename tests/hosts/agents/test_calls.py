@@ -21,7 +21,7 @@ from quorate.hosts.model.context import AgentSettings
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Circle, Patient, Scribe, Shop, Small
 
-pytestmark = [pytest.mark.quick, pytest.mark.runner(fixture="harness")]
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 async def start(harness: AgentCluster, cls: Any, at: str) -> Any:

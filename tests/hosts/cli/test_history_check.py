@@ -16,8 +16,6 @@ from tests.consistency.check.known_graph import CASES as GRAPH
 from tests.consistency.check.known_linear import CASES as LINEAR
 from tests.consistency.check.known_weak import CASES as WEAK
 
-pytestmark = pytest.mark.processes
-
 Capture = pytest.CaptureFixture[str]
 CODES = {"held": 0, "broken": 1, "unknown": 3}
 

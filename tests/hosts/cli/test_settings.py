@@ -13,8 +13,6 @@ from quorate.core.errors import ConfigError
 from quorate.hosts.cli.parser import build
 from quorate.hosts.cli.settings import gather, read_secret, secret_files
 
-pytestmark = pytest.mark.processes
-
 TOKEN = "a-token-of-enough-letters"
 
 

@@ -1,10 +1,6 @@
 """Commands may be spelt as their methods are."""
 
-import pytest
-
 from quorate.hosts.cli.parser import parse
-
-pytestmark = pytest.mark.processes
 
 
 def test_both_spellings_say_the_same():

@@ -9,8 +9,6 @@ from quorate.core.errors import InvariantBroken
 from quorate.core.raft import pysyncobj_pin
 from quorate.hosts.agents.placement.load import ControlGroups, SystemProbe
 
-pytestmark = pytest.mark.processes
-
 CONTAINER = {
     "own": "0::/",
     "cpu.max": "150000 100000",

@@ -12,8 +12,6 @@ from quorate.core.machine.machine import Machine
 from tests.hosts.agents.runs.hosts import pause, set_clocks
 from tests.hosts.queues.support import on_three_hosts
 
-pytestmark = pytest.mark.quick
-
 
 @dataclass
 class Page:

@@ -12,8 +12,6 @@ from quorate.hosts.topics import rows, unsequenced
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import Order, cut_off, heal, publish, read, scenario, values
 
-pytestmark = pytest.mark.quick
-
 
 @scenario()
 async def test_strong_messages_have_one_order_from_any_point_on_any_host(cluster, a, b, c):

@@ -25,8 +25,6 @@ from quorate.core.errors import (
 from tests.hosts.agents.runs.writers import DONE, KEYS, Writer
 from tests.scenarios import FAST
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture(autouse=True)
 def nothing_done() -> None:
