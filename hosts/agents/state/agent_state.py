@@ -98,7 +98,7 @@ class AgentState(PublicApi, TypedKeys):
         self._cache = cache
         self._on_closed = on_closed
         self.local = AgentMemory(self._undo)
-        """A dictionary in this host's memory. Its methods are not awaited."""
+        """Values in this host's memory. Call `get`, `put` and `delete` without `await`."""
 
     # --- writing ----------------------------------------------------------------------------------
 

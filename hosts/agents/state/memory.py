@@ -1,4 +1,4 @@
-"""`self.state.local`: an agent's dictionary in its host's memory.
+"""`self.state.local`: an agent's key-value store in its host's memory.
 
 It works like a store's local layer, but belongs to one activation, and is rolled back with a failed
 turn. It survives only a move that transfers checkpoints.
@@ -17,7 +17,7 @@ Undo = list[Callable[[], object]]
 
 
 class AgentMemory(LocalLayer):
-    """A bounded dictionary. `undo()` returns the current turn's undo list, or None outside
+    """A bounded key-value store. `undo()` returns the current turn's undo list, or None outside
     turns.
     """
 
