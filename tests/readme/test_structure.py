@@ -6,8 +6,6 @@ import pytest
 
 from tests.readme.pages import PAGES, page_id
 
-pytestmark = [pytest.mark.processes, pytest.mark.quick]
-
 GUIDES = [page for page in PAGES if page.parent.name == "guide"]
 EARLIER_RELEASE = re.compile(
     r"78b4aa7|c28c9a2|faa06acc|f6475690|\b(?:earlier|older|previous|former)\s+releases?\b",
@@ -19,6 +17,12 @@ def test_the_guides_can_be_read_in_an_afternoon():
     words = {page.name: len(page.read_text().split()) for page in GUIDES}
     assert sum(words.values()) <= 40_000
     assert not {name: count for name, count in words.items() if count > 1_750}
+
+
+def test_the_manual_stays_within_its_word_limits():
+    words = {page_id(page): len(page.read_text().split()) for page in PAGES}
+    assert words["internals-formats"] <= 5_000
+    assert sum(words.values()) - words["README"] <= 134_700
 
 
 @pytest.mark.parametrize("page", [p for p in GUIDES if p.stem != "comparison"], ids=page_id)
