@@ -181,9 +181,10 @@ def test_codes_are_unique_and_released_versions_get_no_new_command():
 
 def test_the_formats_page_names_every_command():
     page = (ROOT / "docs/internals/formats.md").read_text(encoding="utf-8")
+    section = page.partition("## Raft log commands")[2].partition("\n## ")[0]
     names = {DOCUMENTED_AS.get(name, re.sub("^JOBS?_", "", name).lower()) for name in CODES}
-    missing = names - set(re.findall(r"`(\w+)[(`]", page))
-    assert not missing, f"add {sorted(missing)} to docs/internals/formats.md"
+    missing = names - set(re.findall(r"`(\w+)[(`]", section))
+    assert not missing, f"add {sorted(missing)} to the commands in docs/internals/formats.md"
 
 
 def matches(pattern, folder):
