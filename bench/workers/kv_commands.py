@@ -45,7 +45,7 @@ class HostCommands:
 
     async def totals(self, command: Command) -> dict[str, int]:
         """Return the entries of the Raft log and the calls of the connected clients so far."""
-        clients, _ = await self.host.survey.presence.clients(("", 0), CLIENTS_MAX, CALL_TIMEOUT_S)
+        clients, _ = await self.host.survey.clients.clients(("", 0), CLIENTS_MAX, CALL_TIMEOUT_S)
         calls = sum(client["calls_total"] for client in clients)
         return {"entries": self.host.status()["last_index"], "client_calls": calls}
 

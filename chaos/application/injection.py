@@ -93,7 +93,7 @@ class Injection:
         self.struck: list[str] = []
         self.met = False
         self.calls = 0
-        self._aimer = Targeter(cluster)
+        self._targeter = Targeter(cluster)
         self._armed: dict[str, _Armed] = {}
         self._last_calls: dict[tuple[Role, str], tuple[float, Call]] = {}
         self._runs = 0
@@ -108,7 +108,7 @@ class Injection:
             note(*words)
             self.timeline.note(*words)
 
-        return [(transcript, "note", noted), *observing(self), *self._aimer.changes()]
+        return [(transcript, "note", noted), *observing(self), *self._targeter.changes()]
 
     def begin(self) -> None:
         """Inject faults until `calm` is called."""
@@ -122,7 +122,7 @@ class Injection:
     def calm(self) -> None:
         """Stop injecting faults, and repair the active ones."""
         self._on = self._struck_in_run = False
-        self._aimer.calm()
+        self._targeter.calm()
         if not self._nemesis.over:
             self._nemesis.calm()
 
@@ -142,26 +142,26 @@ class Injection:
     def on_end(self, call: Call) -> None:
         """Record the end of a call, and offer it to the faults that wait for one."""
         self.timeline.end(call)
-        self._aimer.on_end(call)
+        self._targeter.on_end(call)
         self._offer(call)
 
     def preparation(self) -> Awaitable[object] | None:
         """Return the move of an agent that is in progress. A short test would outrun it."""
-        moving = self._aimer.moving
+        moving = self._targeter.moving
         return None if moving is None or moving.done() else asyncio.wait([moving])
 
     def _offer(self, call: Call) -> None:
         for key, armed in list(self._armed.items()) if self._is_on() else ():
             if armed.site is not None and call.site != armed.site:
                 continue
-            if call.role in armed.exposes and self._aimer.expose(call, armed.rng):
+            if call.role in armed.exposes and self._targeter.expose(call, armed.rng):
                 self.struck.append(armed.name)
             if armed.roles is not None and call.role not in armed.roles:
                 continue
             if armed.skips:
                 armed.skips -= bool(call.outcome)
                 continue
-            if armed.strike(self._aimer, call, armed.rng):
+            if armed.strike(self._targeter, call, armed.rng):
                 del self._armed[key]
                 self._count(armed.name, armed.kind)
                 self.met = True

@@ -186,7 +186,7 @@ class ResendingCalls(Calls):
     def on_peer_down(self, peer: str) -> None:
         for message in [m for m in self._pending.values() if m.peer == peer]:
             self.forget(message)
-            self.finder.came_back(message.target, message)
+            self.router.came_back(message.target, message)
         super().on_peer_down(peer)
 
 
@@ -253,7 +253,7 @@ class PrematureTarget(MigrationTarget):
         done = await super()._prepare(name, life, kind, checkpoint)
         record = self.context.group.machine.agent(name)
         if record is not None and name not in self.parts.activations.live:
-            self.parts.activations.bring_up(
+            self.parts.activations.activate(
                 record._replace(host=self.context.host_id, lease=self.parts.lease.lease)
             )
         return done

@@ -46,9 +46,9 @@ def no_counts(_: BackupJob) -> dict[str, int]:
     return {}
 
 
-def resumes_at_once(vouching: Any, head: int, logged: int) -> None:
+def resumes_at_once(actor_selector: Any, head: int, logged: int) -> None:
     """A restarted host continues as its previous actor, whatever its peers have of that actor."""
-    vouching.writer.begin(vouching.identity.actor, head, logged)
+    actor_selector.writer.begin(actor_selector.identity.actor, head, logged)
 
 
 def ignores_peers(*_: object) -> None:

@@ -113,9 +113,9 @@ def pushes_before_sync(replica: StoreReplica) -> None:
 
 def takes_gaps(incoming: Any, peer: str, body: bytes, batch: Any, *, again: bool) -> bool:
     """A batch that follows a gap is accepted."""
-    knowledge = incoming.replica.knowledge
-    seen = knowledge.seen
-    if batch.actor in knowledge.actors and batch.prev > seen.get(batch.actor, 0):
+    progress = incoming.replica.progress
+    seen = progress.seen
+    if batch.actor in progress.actors and batch.prev > seen.get(batch.actor, 0):
         seen[batch.actor] = batch.prev
     return take_batch(incoming, peer, body, batch, again=again)
 
@@ -134,13 +134,13 @@ def uncut(replica: StoreReplica, **options: Any) -> None:
     init_replica(replica, **{**options, "config": whole})
 
 
-def last_part_only(holding: UpdateAssembler, actor: int) -> list[bytes]:
+def last_part_only(assembler: UpdateAssembler, actor: int) -> list[bytes]:
     """Only the last part of a long update is applied."""
-    take_parts(holding, actor)
+    take_parts(assembler, actor)
     return []
 
 
-def vouches_for_itself(vouching: ActorSelector) -> bool:
+def vouches_for_itself(actor_selector: ActorSelector) -> bool:
     """A restarted host resumes its actor without asking the other members."""
     return True
 
@@ -207,7 +207,7 @@ join_register: Any = vars(StateMerger)["_join_register"]
 
 def cuts_early(collector: Any) -> Vector:
     """Tombstones are collected as soon as this host has them, and no record of them is kept."""
-    return dict(collector.knowledge.applied)
+    return dict(collector.progress.applied)
 
 
 def cuts_without_the_absent(collector: Any) -> Vector:
@@ -215,7 +215,7 @@ def cuts_without_the_absent(collector: Any) -> Vector:
     ring, host = collector.key_owners.ring, collector.host_id
     if ring is None or ring.before is not None or host not in ring.hosts:
         return {}
-    return collector.knowledge.stable(host, ring.hosts, ring.epoch)
+    return collector.progress.stable(host, ring.hosts, ring.epoch)
 
 
 def adopts_nothing(merger: StateMerger, cut: Vector) -> None:

@@ -1,4 +1,4 @@
-"""The parent side of the protocol in `lines`: starts a process, sends it commands and stops it.
+"""The parent side of the protocol in `json_lines`: starts, commands and stops a process.
 
 Invariants:
 - A child runs in its own process group, so Ctrl-C reaches only the parent.

@@ -1,4 +1,4 @@
-"""The worker side of the protocol in `lines`: one loop that runs any set of commands.
+"""The worker side of the protocol in `json_lines`: one loop that runs any set of commands.
 
 This module needs only the standard library, so it also runs in the Python of a benchmark peer.
 """

@@ -79,9 +79,9 @@ class SharedLoop(IncarnationLoop):
         super().__init__(self.incarnation, lambda text: world.on_error("somebody", text))
         self.world = world
         self._uncaught: BaseException | None = None
-        self._leftovers = GeneratorTracker()
+        self._generators = GeneratorTracker()
         self.processes = Processes(world.queue, self.incarnation)
-        self.ambient = StdlibPatches(world.seed, lambda: self.processes.current or self.incarnation)
+        self.patches = StdlibPatches(world.seed, lambda: self.processes.current or self.incarnation)
 
     def call_soon(
         self, callback: Act, *args: Any, context: Context | None = None
@@ -122,7 +122,7 @@ class SharedLoop(IncarnationLoop):
         awaitable = cast("Awaitable[T]", future)
         done: asyncio.Future[T] = asyncio.ensure_future(awaitable, loop=self)
         world = self.world
-        with self.ambient.applied(), changed(self.processes.changes()), self._leftovers.tracking():
+        with self.patches.applied(), changed(self.processes.changes()), self._generators.tracking():
             world.queue.run_until(float("inf"), lambda: done.done() or bool(world.findings))
         if not done.done():
             done.cancel()
@@ -135,7 +135,7 @@ class SharedLoop(IncarnationLoop):
     def close(self) -> None:
         """End the simulation and discard unfinished tasks and async generators."""
         self._incarnation.end()
-        self._leftovers.close([*self.processes.take_buried(), *self._unfinished()])
+        self._generators.close([*self.processes.take_buried(), *self._unfinished()])
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
         raise _not_here("threads")

@@ -184,7 +184,7 @@ class VirtualRun(RunningCluster):
         @functools.wraps(test)
         def simulated(*args: Any, **kwargs: Any) -> None:
             __tracebackhide__ = True
-            with self.cluster.loop.ambient.applied():
+            with self.cluster.loop.patches.applied():
                 return test(*args, **kwargs)
 
         return simulated

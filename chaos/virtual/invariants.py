@@ -21,7 +21,7 @@ def check_activations(world: World) -> None:
     owners: dict[tuple[str, int], str] = {}
     for machine in world.serving():
         engine = machine.live_host.runtime.agents
-        if engine.tenancy.remaining_s <= 0:
+        if engine.host_lease.remaining_s <= 0:
             continue
         for name, activation in engine.live.items():
             if activation.status is not Status.ACTIVE or activation.degraded:

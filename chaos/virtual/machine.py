@@ -29,7 +29,7 @@ from quorate.hosts.settings.config import Settings
 PLACE = Path("on-a-simulated-disk")
 """A folder that does not exist. Files outside the storage engines are not kept."""
 WAKE_STEPS_S = 0.5
-"""After a longer pause, the host is notified that it was suspended, as by `hosts.waking`."""
+"""After a longer pause, the host is notified that it was suspended, as by a `Waker`."""
 
 AHEAD_S_MAX = 1.0
 """A wall clock that is ahead by more than this is reset when a host or its stores start."""

@@ -83,9 +83,9 @@ class Cache(PublicApi):
             bytes_max=options.bytes_max,
             grace_s=options.sweep_grace_s * (1 + group.rng.random()),
         )
-        self._flights = CacheCommands(group, leases, self._ns, options.lease_s)
+        self._commands = CacheCommands(group, leases, self._ns, options.lease_s)
         self._watcher = CacheWatcher(
-            group, self._ns, index=self._index, flights=self._flights, now_ms=self._now_ms
+            group, self._ns, index=self._index, commands=self._commands, now_ms=self._now_ms
         )
         self._reader = CacheReader(
             self._ns,
@@ -96,7 +96,7 @@ class Cache(PublicApi):
         )
         self._stores = StoreKeyDependencies(ask_owners)
         self._computations = CacheComputations(
-            group, options, self._flights, self._reader, self._stores
+            group, options, self._commands, self._reader, self._stores
         )
         self._refreshing: dict[str, asyncio.Task[None]] = {}
         self._beginning: dict[str, asyncio.Future[None]] = {}
@@ -108,7 +108,7 @@ class Cache(PublicApi):
         """Apply new options. Existing entries keep their TTL."""
         self.options = self._computations.options = options
         self._index.limit(entries_max=options.entries_max, bytes_max=options.bytes_max)
-        self._flights.lease_s = options.lease_s
+        self._commands.lease_s = options.lease_s
 
     # --- calls -----------------------------------------------------------------------------------
 
@@ -234,7 +234,7 @@ class Cache(PublicApi):
         """
         cache_options.check_key(key)
         done = await self._group.once.again(
-            lambda left_s: self._flights.invalidate(key, left_s), **change
+            lambda left_s: self._commands.invalidate(key, left_s), **change
         )
         self._counts["invalidated"] += 1
         return done
@@ -334,7 +334,7 @@ class Cache(PublicApi):
 
         That happens when the command that started it had an unknown outcome.
         """
-        return flight.host == self._group.host_id and flight.id not in self._flights.live
+        return flight.host == self._group.host_id and flight.id not in self._commands.live
 
     def _refresh(self, key: str, fn: Compute, plan: Plan, lookup: CacheLookup) -> None:
         """Refresh an expired value in the background, unless a computation is already running."""
@@ -375,7 +375,7 @@ class Cache(PublicApi):
         """
         await end_tasks(list(self._refreshing.values()), ENDING_S)
         await self._watcher.close()
-        await self._flights.close(give_up=give_up)
+        await self._commands.close(give_up=give_up)
 
     def statistics(self) -> dict[str, object]:
         """Return this host's statistics for the cache.
@@ -386,7 +386,7 @@ class Cache(PublicApi):
         return {
             "entries": len(self._index),
             "bytes": self._index.size_bytes,
-            "computing": len(self._flights.live),
+            "computing": len(self._commands.live),
             "outdated_total": self._reader.outdated,
             **{f"{name}_total": n for name, n in self._counts.items()},
             **{f"{name}_total": n for name, n in self._computations.counts.items()},

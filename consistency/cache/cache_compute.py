@@ -50,7 +50,7 @@ class CacheComputations:
 
     group: Group
     options: CacheOptions
-    flights: CacheCommands
+    commands: CacheCommands
     reader: CacheReader
     stores: StoreKeyDependencies
 
@@ -65,15 +65,15 @@ class CacheComputations:
         Returns (False, None) if another caller started first or the lease was lost; the caller must
         then look again. `begun()` is called once the attempt to start has ended.
         """
-        lease = await self.flights.lease()
+        lease = await self.commands.lease()
         versions = await self.stores.snapshot(plan.depends_on)
         seen = self.reader.seen_now(self.group.machine, plan.depends_on, versions)
-        flight = self.flights.new_flight()
-        self.flights.live.add(flight.id)
+        flight = self.commands.new_flight()
+        self.commands.live.add(flight.id)
         gone = is_full = False
         try:
             try:
-                started = await self.flights.take_off(
+                started = await self.commands.take_off(
                     key, flight, lease, lookup=lookup, depends_on=seen
                 )
             except StorageFull:
@@ -102,9 +102,9 @@ class CacheComputations:
             return True, value
         finally:
             if gone:
-                self.flights.live.discard(flight.id)
+                self.commands.live.discard(flight.id)
             else:
-                self.flights.release_soon(key, flight)
+                self.commands.release_soon(key, flight)
 
     async def _run(self, fn: Compute, lease: Lease) -> Any:
         """Run the function; it is cancelled when the lease is lost."""
@@ -151,7 +151,7 @@ class CacheComputations:
     async def _land(self, key: str, started: Applied, entry: Entry) -> bool:
         """Try to store the entry. Return whether the computation's record is certainly removed."""
         try:
-            done = await self.flights.land(key, started.revision, entry)
+            done = await self.commands.land(key, started.revision, entry)
         except Unavailable:
             self.counts["not_kept"] += 1
             return False
@@ -173,10 +173,10 @@ class CacheComputations:
             if plan.error_ttl_s > 0:
                 encoded = codec.encode_value([kind, text])
                 entry = self._entry(encoded, plan.error_ttl_s, 0.0, seen, failed=True)
-                done = await self.flights.land(key, started.revision, entry)
+                done = await self.commands.land(key, started.revision, entry)
             else:
                 failure = ComputeFailure(flight.id, kind, text)
-                done = await self.flights.fail(key, started.revision, failure)
+                done = await self.commands.fail(key, started.revision, failure)
         except Unavailable:
             return False
         return done.held

@@ -42,7 +42,7 @@ class CacheWatcher:
     namespace: str
     _: KW_ONLY
     index: Index
-    flights: CacheCommands
+    commands: CacheCommands
     now_ms: Callable[[], int]
 
     def __post_init__(self) -> None:
@@ -151,8 +151,8 @@ class CacheWatcher:
             self._tell(key, ComputationFailed(record.kind, record.text), revision)
         elif isinstance(record, Flight):
             self._tell(key, None, revision)  # taken over
-            if record.host == self.group.host_id and record.id not in self.flights.live:
-                self.flights.release_soon(key, record)
+            if record.host == self.group.host_id and record.id not in self.commands.live:
+                self.commands.release_soon(key, record)
         else:
             self._tell(key, None, revision)
 
@@ -202,7 +202,7 @@ class CacheWatcher:
     async def _sweep_once(self, now: float) -> None:
         found, evicted = self.index.take_due(now, SWEEP_BATCH_ENTRIES)
         done = await asyncio.gather(
-            *(self.flights.drop(key, revision) for key, revision in found), return_exceptions=True
+            *(self.commands.drop(key, revision) for key, revision in found), return_exceptions=True
         )
         for at, outcome in enumerate(done):
             if outcome is True:

@@ -11,7 +11,7 @@ A `final` read shows one replica (`host`) after the system is quiescent. The ano
 
 A remove has seen an add if its `versions` cover the add's `dot`. If those were not recorded, it has
 seen an earlier completed add on the same host or in the same session. It has also seen the only add
-of an element that its host had already returned. Counters are checked as in `algebra`.
+of an element that its host had already returned. For counters, see `sets_and_counters`.
 """
 
 from __future__ import annotations

@@ -109,7 +109,7 @@ class _Checker:
     """Processes writes at their invocation, when they become visible, and reads at their end."""
 
     def __init__(self, history: History) -> None:
-        self.sight = VersionVectors(history.operations)
+        self.vectors = VersionVectors(history.operations)
         self.sessions: defaultdict[str, Session] = defaultdict(Session)
         self.found: list[Anomaly] = []
         self.count = self.blind = 0
@@ -121,7 +121,7 @@ class _Checker:
         self._written: dict[int, Written] = {}
         self._by_actor: dict[tuple[Key, Actor], list[Written]] = {}
         for op in self._operations:
-            name = None if is_read(op) or op.outcome == "fail" else self.sight.name(op)
+            name = None if is_read(op) or op.outcome == "fail" else self.vectors.name(op)
             if name is not None and len(name) == 1:
                 ((actor, seq),) = name.items()
                 self._written[op.id] = written = Written(op, op.session or "", seq)
@@ -142,7 +142,7 @@ class _Checker:
     def wrote(self, op: Operation) -> None:
         self.count += 1
         session = self.sessions[op.session or ""]
-        name = self.sight.name(op)
+        name = self.vectors.name(op)
         if name is None:
             self.blind += 1
             return
@@ -155,7 +155,7 @@ class _Checker:
     def read(self, op: Operation) -> None:
         self.count += 1
         session = self.sessions[op.session or ""]
-        seen = self.sight.seen(op)
+        seen = self.vectors.seen(op)
         if seen is None:
             self.blind += 1
             return

@@ -47,16 +47,16 @@ def check(
     clock_error_ms: float = 0.0,
 ) -> Verdict:
     """Check the bounded reads. Raises `MalformedHistory` if a read has no bound."""
-    sight = VersionVectors(history.operations)
+    vectors = VersionVectors(history.operations)
     reads = [op for op in history.operations if is_read(op) and op.outcome == "ok"]
     if any(op.level == "bounded" for op in reads):
         reads = [op for op in reads if op.level == "bounded"]
-    writes, unnamed = _acknowledged(history, sight)
+    writes, unnamed = _acknowledged(history, vectors)
     found: list[Anomaly] = []
     blind = 0
     for op in reads:
         ms, versions = _bound(op, bound_ms, bound_versions)
-        seen = sight.seen(op)
+        seen = vectors.seen(op)
         if seen is None or op.key in unnamed:
             blind += 1
             continue
@@ -100,7 +100,7 @@ def _bound(
 
 
 def _acknowledged(
-    history: History, sight: VersionVectors
+    history: History, vectors: VersionVectors
 ) -> tuple[dict[Key, dict[Actor, _Acknowledged]], set[Key]]:
     """Return the acknowledged writes by key and actor, and the keys with unversioned writes."""
     named: dict[Key, dict[Actor, list[tuple[int, Operation]]]] = {}
@@ -108,7 +108,7 @@ def _acknowledged(
     for op in history.operations:
         if op.outcome != "ok" or is_read(op) or not is_write(op):
             continue
-        name = sight.name(op)
+        name = vectors.name(op)
         if not name:
             unnamed.add(op.key)
             continue

@@ -49,7 +49,7 @@ class LocalEventWriter:
 
         `options` are store update options. `storage` is the store with the caller's defaults.
         """
-        quick = storage.is_plain() and self._is_quick(event, options)
+        quick = storage.acks_locally() and self._is_quick(event, options)
         if self.name and not self._turn.locked() and quick:
             return await self._append_now(event, options)
         async with self._turn:
@@ -71,7 +71,7 @@ class LocalEventWriter:
             and self._doubtful is None
             and options.keys() <= QUICK_OPTIONS
             and options.get("session") is None
-            and self._storage.is_whole()
+            and self._storage.has_all_keys()
         )
 
     async def _append_now(self, event: Event, options: dict[str, Any]) -> Written:
@@ -140,7 +140,8 @@ class LocalEventWriter:
     def _may_have_gap(self) -> bool:
         """Whether a lost disk may have held the only copy of an event, which hides later ones."""
         return (
-            self._folders_lost != self._storage.group.folders_lost and not self._storage.is_whole()
+            self._folders_lost != self._storage.group.folders_lost
+            and not self._storage.has_all_keys()
         )
 
     async def _open(self, timeout: float | None) -> None:
@@ -153,7 +154,7 @@ class LocalEventWriter:
         known = [
             s for s in await storage.elements(self._keys.strands, None, None) if s.startswith(mine)
         ]
-        if known and storage.is_whole():
+        if known and storage.has_all_keys():
             name = max(known, key=lambda strand: int(strand.removeprefix(mine), 16))
             self._go_on(name)
             return

@@ -130,7 +130,7 @@ class EventLog:
         self._parts = parts = parts or LogParts(port, name)
         self._keys, self._strong, self._own = parts.keys, parts.strong, parts.own
         self._reading = LogReader(port, self._keys, self._strong)
-        self._rebuilding = FoldRunner(port, self._keys, self._reading, snapshot_every)
+        self._fold_runner = FoldRunner(port, self._keys, self._reading, snapshot_every)
         self._seen = parts.seen
         self._counts = dict.fromkeys(("appended", "repeated"), 0)
 
@@ -434,7 +434,7 @@ class EventLog:
         """
         how = self._how(level, session, timeout)
         target = self._target(None if at == "latest" else at, how)
-        return await self._rebuilding.rebuild(
+        return await self._fold_runner.rebuild(
             fold, initial, target, how, name=name, fold_version=fold_version
         )
 
@@ -497,5 +497,5 @@ class EventLog:
             "strong_version": self._strong.length(),
             "strong_batches": self._strong.batches,
             **{f"{name}_total": count for name, count in self._counts.items()},
-            **{f"{name}_total": count for name, count in self._rebuilding.counts.items()},
+            **{f"{name}_total": count for name, count in self._fold_runner.counts.items()},
         }

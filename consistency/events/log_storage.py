@@ -39,15 +39,15 @@ class LogStorage(Protocol):
         """Return a stamp above `floor` and above all stamps that this host has seen."""
         ...
 
-    def is_whole(self) -> bool:
+    def has_all_keys(self) -> bool:
         """Whether this host has every key of the store."""
         ...
 
-    def is_plain(self) -> bool:
+    def acks_locally(self) -> bool:
         """Whether an update without options is acknowledged from this host's disk, always."""
         ...
 
-    async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+    async def wait_readable(self, level: Any, session: Any, timeout: float | None) -> None:
         """Wait until this host may answer at this level. Raises `StaleReplica`."""
         ...
 

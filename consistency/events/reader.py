@@ -154,7 +154,7 @@ class LogReader:
         if how.strong:
             await self._storage.group.read_point("linearizable", how.timeout)
             return [STRONG]
-        await self._storage.cover(how.level, how.session, how.timeout)
+        await self._storage.wait_readable(how.level, how.session, how.timeout)
         return [STRONG, *sorted(await self._storage.elements(self._keys.strands, None, None))]
 
     async def get(self, strand: str, number: int, how: EventReadOptions) -> Event | None:
@@ -162,7 +162,7 @@ class LogReader:
         if strand == STRONG:
             return self._strong.get(number)
         key = self._keys.event(strand, number)
-        if self._storage.is_whole():
+        if self._storage.has_all_keys():
             row = self._storage.peek(key)
         else:
             row = await self._storage.fetch(key, how.level, how.session, how.timeout)

@@ -1,4 +1,4 @@
-"""The implementation of `LogStorage` for a real store."""
+"""Keeps event logs in a store. `log_storage.LogStorage` documents the methods."""
 
 from __future__ import annotations
 
@@ -50,34 +50,35 @@ class BaseLogStorage:
 class StoreLogStorage(BaseLogStorage):
     """Adapts a store and its keyspace to `LogStorage`."""
 
-    def __init__(self, store: Store, core: Keyspace, plain: bool) -> None:
-        super().__init__(core.plane, core.name, core.plane.group)
+    def __init__(self, store: Store, keyspace: Keyspace, acks_locally: bool) -> None:
+        super().__init__(keyspace.plane, keyspace.name, keyspace.plane.group)
         self._store = store
-        self._plain = plain
-        self._core = core
+        self._acks_locally = acks_locally
+        self._keyspace = keyspace
 
     @property
     def actor(self) -> int:
-        self._core.refuse_deleted()  # every append asks for the actor
+        self._keyspace.refuse_deleted()  # every append reads `actor`, so check here
         return super().actor
 
-    def is_whole(self) -> bool:
-        return self._core.whole
+    def has_all_keys(self) -> bool:
+        return self._keyspace.whole
 
-    def is_plain(self) -> bool:
-        return self._plain
+    def acks_locally(self) -> bool:
+        return self._acks_locally
 
-    async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
-        if not self._core.is_deleted and (level != "local" or session is not None):
+    async def wait_readable(self, level: Any, session: Any, timeout: float | None) -> None:
+        if not self._keyspace.is_deleted and (level != "local" or session is not None):
+            # The value is unused: the read waits until the replica meets the level and session.
             await self._store.get("\0cover", level=level, session=session, timeout=timeout)
-        self._core.refuse_deleted()
+        self._keyspace.refuse_deleted()
 
     def peek(self, key: str) -> Any:
-        return decoded(self._core.view(key).value)
+        return decoded(self._keyspace.view(key).value)
 
     async def fetch(self, key: str, level: Any, session: Any, timeout: float | None) -> Any:
-        if self._core.whole and (level == "local" or session is not None):
-            return self.peek(key)  # `cover` has waited
+        if self._keyspace.whole and (level == "local" or session is not None):
+            return self.peek(key)  # the caller has awaited `wait_readable`
         try:
             return await self._store.get(key, level=level, session=session, timeout=timeout)
         except Unreadable as error:
@@ -86,13 +87,14 @@ class StoreLogStorage(BaseLogStorage):
     def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         plane = self._plane
         plane.check()
-        until = plane.until(timeout)
-        update = plane.replica.put(self._core.name, key, codec.encode_value(value))
-        return self._durable(update, until)
+        deadline = plane.until(timeout)
+        update = plane.replica.put(self._keyspace.name, key, codec.encode_value(value))
+        return self._wait_durable(update, deadline)
 
-    async def _durable(self, update: Update, until: float) -> EventReceipt:
+    async def _wait_durable(self, update: Update, deadline: float) -> EventReceipt:
+        """Wait until the update is on this host's disk, and return its receipt."""
         plane = self._plane
-        await plane.durable.wait(update.seq, until)
+        await plane.durable.wait(update.seq, deadline)
         past = Past({plane.replica.actor: update.seq}, 0, update.stamp)
         return EventReceipt(True, plane.me, lambda: plane.keyring.token(past))
 
@@ -101,22 +103,22 @@ class StoreLogStorage(BaseLogStorage):
         return EventReceipt(receipt.durable, receipt.replicas, lambda: receipt.token)
 
     async def siblings(self, key: str, session: Any, timeout: float | None) -> list[Any]:
-        if self._core.whole and session is None:
-            return [decoded(value) for value in self._core.view(key).siblings]
+        if self._keyspace.whole and session is None:
+            return [decoded(value) for value in self._keyspace.view(key).siblings]
         level = "local" if session is None else "session"
         return await self._store.siblings(key, level=level, session=session, timeout=timeout)
 
     async def elements(self, key: str, session: Any, timeout: float | None) -> list[str]:
         level = "local" if session is None else "session"
-        found = await self._store.read_crdt(
+        elements = await self._store.read_crdt(
             key, "g_set", level=level, session=session, timeout=timeout
         )
-        return [one for one in found or () if isinstance(one, str)]
+        return [element for element in elements or () if isinstance(element, str)]
 
     async def add(self, key: str, element: str, options: dict[str, Any]) -> None:
         await self._store.g_set(key).add(element, **options)
 
     def saw(self, event: Event, session: Any) -> None:
-        known = check_session(session, f"log {event.log!r}")
-        if known is not None and event.strand == STRONG:
-            known.saw({}, self._plane.strong.applied_index, event.stamp)
+        checked = check_session(session, f"log {event.log!r}")
+        if checked is not None and event.strand == STRONG:
+            checked.saw({}, self._plane.strong.applied_index, event.stamp)

@@ -45,7 +45,7 @@ class Exchange:
         self.settings = config or ExchangeConfig()
         self._pacer = Pacer(clock, self.settings.rate_bytes_s, self.settings.burst_bytes)
         self._hashing = TreeHasher(data, scheduler, lambda: self._running)
-        self._answering = ExchangeResponder(data, self.settings, self._hashing)
+        self._responder = ExchangeResponder(data, self.settings, self._hashing)
         self._sessions: dict[int, tuple[ExchangeInitiator, Done]] = {}
         # Start at a random number, so that replies from before a restart match no session.
         self._number = rng.getrandbits(48)
@@ -100,7 +100,7 @@ class Exchange:
     @property
     def states_served(self) -> int:
         """How many key states, and parts of large ones, peers have fetched from this host."""
-        return self._answering.keys_sent + self._answering.parts_sent
+        return self._responder.keys_sent + self._responder.parts_sent
 
     def stop(self) -> None:
         """End all exchanges; nothing more is sent."""
@@ -156,15 +156,15 @@ class Exchange:
                 self._counts["bytes_answered"] += messages.size_of(body)
                 self._send(peer, messages.message(session, number, messages.ANSWER, body), True)
 
-        self._answering.on_request(peer, request, reply)
+        self._responder.on_request(peer, request, reply)
 
     def statistics(self) -> dict[str, int]:
-        answering = self._answering
+        responder = self._responder
         return {
             **self._counts,
             "running": len(self._sessions),
-            "answered": answering.answered,
-            "busy": answering.busy,
-            "answered_keys_sent": answering.keys_sent,
-            "answered_keys_received": answering.keys_received,
+            "answered": responder.answered,
+            "busy": responder.busy,
+            "answered_keys_sent": responder.keys_sent,
+            "answered_keys_received": responder.keys_received,
         }

@@ -26,7 +26,7 @@ class Announcements:
 
     def heads(self) -> Vector:
         """Return the last sequence number of each of this host's actors."""
-        applied = self.replica.knowledge.applied
+        applied = self.replica.progress.applied
         heads = {actor: applied.get(actor, 0) for actor in self.replica.identity.own}
         if self.replica.writer.actor in heads:  # a provisional actor is not announced
             heads[self.replica.writer.actor] = self.replica.writer.head
@@ -38,9 +38,9 @@ class Announcements:
         parts = message(
             "hello",
             h=self.heads(),
-            v=dict(self.replica.knowledge.applied),
-            p=self.replica.holding.vector(),
-            s=self.replica.knowledge.highest(),
+            v=dict(self.replica.progress.applied),
+            p=self.replica.assembler.vector(),
+            s=self.replica.progress.highest(),
             m=self.replica.key_owners.others(),
             r=reply,
             e=self.replica.key_owners.epoch,
@@ -52,7 +52,7 @@ class Announcements:
         """Report progress to each peer whose last report is outdated, or to all peers if `now`."""
         self._ticks += 1
         epoch = self.replica.key_owners.epoch
-        vector, heads = dict(self.replica.knowledge.applied), self.heads()
+        vector, heads = dict(self.replica.progress.applied), self.heads()
         own_ms, wall_ms = times_ms = self.replica.hlc.times_ms()
         # changes when the wall clock is set
         jumped = round((wall_ms - own_ms) / self._drift_max_ms)

@@ -78,7 +78,7 @@ class ReplicaComponents:
         """When each peer was last asked to push its progress at once."""
         self._timer = NO_TIMER
         self.hlc = HybridClock(clock, drift_max_ms=config.drift_max_ms)
-        self.knowledge = ReplicationProgress()
+        self.progress = ReplicationProgress()
         self.log = RedoLog(
             log,
             scheduler,
@@ -92,7 +92,7 @@ class ReplicaComponents:
         self.key_states = KeyStates(state, config.cache_keys_max)
         self.key_owners = KeyOwners(host_id, self.key_states)
         self.feed = ConflictFeed(state, config.conflicts_max)
-        self.unread = Quarantine(self.key_states, hooks.on_problem, self._tell_unread)
+        self.quarantine = Quarantine(self.key_states, hooks.on_problem, self._tell_unread)
         self.merger = StateMerger(
             self.key_states,
             self.feed,
@@ -100,7 +100,7 @@ class ReplicaComponents:
             observer=hooks.observer,
             on_conflict=hooks.on_conflict,
             on_overwritten=hooks.on_overwritten,
-            unread=self.unread,
+            quarantine=self.quarantine,
         )
         self.writer = Writer(self.key_states, self.merger, self.log, self.hlc, config)
         self.outgoing = UpdateSender(
@@ -115,9 +115,9 @@ class ReplicaComponents:
         self.hlc.walls_agree = lambda: (
             self.key_owners.members == (host_id,) or self.outgoing.walls_agree()
         )
-        self.freshness = Freshness(self.knowledge.seen, clock.monotonic)
+        self.freshness = Freshness(self.progress.seen, clock.monotonic)
         self.collector = Collector(
-            host_id, self.key_states, self.merger, self.knowledge, scheduler, self.key_owners
+            host_id, self.key_states, self.merger, self.progress, scheduler, self.key_owners
         )
         self.flusher = Flusher(
             self.key_states,
@@ -129,15 +129,15 @@ class ReplicaComponents:
             on_fatal=self._on_fatal,
         )
         self.identity = Identity(log, self.log, rng, mark, restored=restored)
-        self.holding = UpdateAssembler(config.parts_bytes_max)
+        self.assembler = UpdateAssembler(config.parts_bytes_max)
         self.exchange = ExchangeStates(self)
         self.rescans = Rescans(self)
         self.announcements = Announcements(self)
         self.clocks = ClockAgreement(self, tell=lambda: self.announcements.tell(now=True))
-        self.vouching = ActorSelector(
+        self.actor_selector = ActorSelector(
             host_id=host_id,
             identity=self.identity,
-            knowledge=self.knowledge,
+            progress=self.progress,
             writer=self.writer,
             log=self.log,
             states=state,
@@ -147,7 +147,7 @@ class ReplicaComponents:
             on_new_actor=self._announce_actor,
         )
         self.incoming = UpdateReceiver(
-            self, self.vouching, self.announcements, self.clocks, self.rescans, self._on_acked
+            self, self.actor_selector, self.announcements, self.clocks, self.rescans, self._on_acked
         )
         self._recover()
 
@@ -155,12 +155,12 @@ class ReplicaComponents:
         """Restore the replica from disk. Raises `CorruptStorage`."""
         recovery = Recovery(self, join=self.exchange.replay)
         mark, head, logged = recovery.run(self.host_id)
-        self.vouching.begin(head, logged)
+        self.actor_selector.begin(head, logged)
         self.flusher.flushed_group = mark.group
         if mark.ring is not None:
             self.key_owners.take(mark.ring)
             self.rescans.promised_epoch = mark.ring.epoch
-        self.unread.try_again(self.merger.join_update, self.merger.join_state)
+        self.quarantine.try_again(self.merger.join_update, self.merger.join_state)
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -199,7 +199,7 @@ class ReplicaComponents:
         if self.stopped:
             return
         self._timer = self.scheduler.call_later(self.config.know_s, self._on_timer)
-        self.vouching.check()
+        self.actor_selector.check()
         self.announcements.tell(now=self.clocks.is_refused)
         self.clocks.check_refusals()
         if self.key_owners.placement is not None:
@@ -227,7 +227,7 @@ class ReplicaComponents:
     @property
     def applied(self) -> Vector:
         """For each actor, the sequence number up to which this host's updates are on disk."""
-        return self.knowledge.applied
+        return self.progress.applied
 
     @property
     def ring(self) -> Ring | None:
@@ -249,12 +249,12 @@ class ReplicaComponents:
 
     def _before_commit(self) -> None:
         self.writer.close_batch()
-        if self.writer.logged > self.knowledge.seen.get(self.actor, 0):
-            self.knowledge.saw(self.actor, self.writer.logged, self.log.group)
+        if self.writer.logged > self.progress.seen.get(self.actor, 0):
+            self.progress.saw(self.actor, self.writer.logged, self.log.group)
 
     def _on_synced(self, group: int) -> None:
         """Acknowledge and then push the updates of a synced commit group."""
-        moved = self.knowledge.on_synced(group)
+        moved = self.progress.on_synced(group)
         self.writer.on_synced(group)
         self.identity.on_synced(self.log.synced)
         self.incoming.send_acks()
@@ -301,21 +301,21 @@ class ReplicaComponents:
         """Tell the peers that this host cannot read an update."""
         if self._timer is not NO_TIMER:
             for peer in self.key_owners.others():
-                self.send(peer, message("ack", v={}, unread=[store, key, text]), False)
+                self.send(peer, message("ack", v={}, quarantine=[store, key, text]), False)
 
     def _own_durable(self) -> Vector:
-        applied = self.knowledge.applied
+        applied = self.progress.applied
         return {actor: applied[actor] for actor in self.identity.own if actor in applied}
 
     def _snapshot(self) -> FlushCheckpoint:
-        return FlushCheckpoint(self.log.synced, 0, dict(self.knowledge.applied), {}, {})
+        return FlushCheckpoint(self.log.synced, 0, dict(self.progress.applied), {}, {})
 
     def _complete(self, mark: FlushCheckpoint) -> None:
-        mark.head = self.vouching.head
-        self.vouching.save()
+        mark.head = self.actor_selector.head
+        self.actor_selector.save()
         mark.collected = self.merger.collected
         mark.ring = self.ring
-        mark.actors = self.knowledge.actors
+        mark.actors = self.progress.actors
 
     def _on_flushed(self, group: int) -> None:
         hosts = self.key_owners.others() if self.key_owners.placement is not None else None

@@ -152,7 +152,7 @@ class ActorSelector:
 
     host_id: str
     identity: Identity
-    knowledge: ReplicationProgress
+    progress: ReplicationProgress
     writer: Writer
     log: RedoLog
     states: StateStore
@@ -182,7 +182,7 @@ class ActorSelector:
         identity = self.identity
         self._previous = PreviousActor(identity.actor, head, logged)
         if (stored := self.states.get(META, AHEAD)) is not None:
-            self.knowledge.saw_ahead(vector_from(codec.loads(stored)))
+            self.progress.saw_ahead(vector_from(codec.loads(stored)))
         if identity.is_new:
             self.writer.begin(*self._previous)
             self.states.put(META, ACTOR, codec.dumps(identity.actor))
@@ -192,7 +192,7 @@ class ActorSelector:
 
     def save(self) -> None:
         """Add to the running flush what this host needs in order to vouch for others."""
-        ahead = self.knowledge.still_ahead()
+        ahead = self.progress.still_ahead()
         if ahead or self.states.get(META, AHEAD) is not None:
             self.states.put(META, AHEAD, codec.dumps(ahead))
 
@@ -212,7 +212,7 @@ class ActorSelector:
             self._vouched[peer] = frozenset(members)
             self.check()
         # Peers await these updates until they are declared lost (`ReplicationProgress.buried`).
-        self.knowledge.saw_ahead({actor: has.get(actor, 0) for actor in self.identity.retired})
+        self.progress.saw_ahead({actor: has.get(actor, 0) for actor in self.identity.retired})
 
     def check(self) -> None:
         """Resume the previous actor if every member has vouched for this folder."""
@@ -238,7 +238,7 @@ class ActorSelector:
         actor, head, _ = self._previous
         stored = self.states.get(META, ACTOR)
         return (
-            self.knowledge.highest().get(actor, 0) <= head
+            self.progress.highest().get(actor, 0) <= head
             and (stored is None or codec.loads(stored) in self.identity.own)
             and all(record.upto <= head for record in self.log.own if record.actor == actor)
         )
@@ -250,7 +250,7 @@ class ActorSelector:
             # A crash left key states ahead of the log. No later batch of this actor will span
             # their numbers, and a session that reads them would wait for ever.
             self.writer.log_empty_batch(actor, logged, head)
-            self.knowledge.saw(actor, head, self.log.group)
+            self.progress.saw(actor, head, self.log.group)
         self._take_writers_actor()
         self.hooks.on_fresh()
 
@@ -258,7 +258,7 @@ class ActorSelector:
         actor = self.writer.actor
         self.identity.renew(actor)
         self.states.put(META, ACTOR, codec.dumps(actor))
-        self.knowledge.actors[actor] = self.host_id
+        self.progress.actors[actor] = self.host_id
         self.on_new_actor()
 
     def _report_rollback(self, peer: str) -> None:

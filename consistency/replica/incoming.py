@@ -49,7 +49,7 @@ class UpdateReceiver:
     """
 
     replica: ReplicaParts
-    vouching: ActorSelector
+    actor_selector: ActorSelector
     announcements: Announcements
     clocks: ClockAgreement
     rescans: Rescans
@@ -98,14 +98,14 @@ class UpdateReceiver:
         held = vector_from(parts.get("p", {}))
         highest = joined(joined(vector, held), vector_from(parts.get("s", {})))
         members = [str(member) for member in parts.get("m", ())]
-        actors = self.replica.knowledge.actors
+        actors = self.replica.progress.actors
         for actor in heads:
             if actors.setdefault(actor, peer) != peer:
                 raise Malformed(f"host {peer!r} claims to be actor {actor} of {actors[actor]!r}")
         self.clocks.on_times(peer, parts["w"])
-        self.vouching.on_hello(peer, highest, members)
-        knowledge = self.replica.knowledge
-        knowledge.newest_epoch = max(knowledge.newest_epoch, int(parts.get("e", 0)))
+        self.actor_selector.on_hello(peer, highest, members)
+        progress = self.replica.progress
+        progress.newest_epoch = max(progress.newest_epoch, int(parts.get("e", 0)))
         own = {actor: vector.get(actor, 0) for actor in self.replica.identity.own}
         self.replica.outgoing.on_hello(peer, own, held)
         # The acknowledgement may have been lost with the previous connection.
@@ -129,23 +129,23 @@ class UpdateReceiver:
     def _take(self, peer: str, body: bytes, batch: batches.Batch, *, again: bool) -> bool:
         """Merge and log one batch. Return False if it and the following batches are rejected."""
         actor = batch.actor
-        knowledge = self.replica.knowledge
-        if knowledge.actors.get(actor) != peer:
+        progress = self.replica.progress
+        if progress.actors.get(actor) != peer:
             self._counts["unknown"] += 1
             # A push can overtake its actor's `hello`.
             self.replica.send(peer, message("who"), False)
             return False
-        seen = knowledge.seen.get(actor, 0)
-        came = self.replica.holding.upto(actor, seen)
+        seen = progress.seen.get(actor, 0)
+        came = self.replica.assembler.upto(actor, seen)
         if not again and batch.prev > came:
             self._counts["gaps"] += 1
             self.replica.send(
-                peer, message("need", a=actor, s=seen, p=self.replica.holding.vector()), False
+                peer, message("need", a=actor, s=seen, p=self.replica.assembler.vector()), False
             )
             return False
         if not again and batch.upto <= came:
             self._counts["duplicates"] += 1
-            applied = knowledge.applied.get(actor, 0)  # `seen` may include unsynced updates
+            applied = progress.applied.get(actor, 0)  # `seen` may include unsynced updates
             self._acks.append((0, peer, actor, min(batch.upto, applied)))
             self.replica.scheduler.call_soon(self.send_acks)
             return True
@@ -154,16 +154,16 @@ class UpdateReceiver:
             return False
         group = self.replica.log.group
         if again:
-            knowledge.saw_ahead({actor: batch.upto})
+            progress.saw_ahead({actor: batch.upto})
             self._join(body, batch, 0)
-        elif self.replica.holding.keep(batch, body):
-            self.replica.send(peer, message("parts", v=self.replica.holding.vector()), False)
+        elif self.replica.assembler.keep(batch, body):
+            self.replica.send(peer, message("parts", v=self.replica.assembler.vector()), False)
             return True
         else:
-            for part in self.replica.holding.take(actor):
+            for part in self.replica.assembler.take(actor):
                 self._join(part, cast(batches.Batch, batches.decode_record(part)), seen)
             self._join(body, batch, seen)
-            knowledge.saw(actor, batch.upto, group)
+            progress.saw(actor, batch.upto, group)
             self._acks.append((group, peer, actor, batch.upto))
         self.replica.flusher.plan()
         return True
@@ -174,7 +174,7 @@ class UpdateReceiver:
             updates = [update for update in updates if update[batches.SEQ] > seen]
         self.replica.merger.apply_all(batch.actor, updates, self.replica.log.group)
         for deps in filter(None, map(_deps_of, updates)):
-            self.replica.knowledge.saw_ahead(deps)
+            self.replica.progress.saw_ahead(deps)
         self.replica.log.append(body)
         self._counts["batches"] += 1
         self._counts["updates"] += len(batch.updates)
@@ -217,8 +217,8 @@ class UpdateReceiver:
         if type(parts["e"]) is not int:
             raise Malformed("an epoch must be a number")
         self.clocks.on_times(peer, parts["w"])
-        self.replica.knowledge.on_report(peer, Report(parts["e"], vector, heads))
-        self.replica.knowledge.newest_epoch = max(self.replica.knowledge.newest_epoch, parts["e"])
+        self.replica.progress.on_report(peer, Report(parts["e"], vector, heads))
+        self.replica.progress.newest_epoch = max(self.replica.progress.newest_epoch, parts["e"])
         self._acked(peer, vector)
 
     def _on_need(self, peer: str, parts: dict[str, Any]) -> None:
@@ -234,7 +234,7 @@ class UpdateReceiver:
     def _on_gap(self, peer: str, parts: dict[str, Any]) -> None:
         """Acknowledge first, since the peer's view may be outdated, then repair if necessary."""
         actor = parts["a"]
-        applied = self.replica.knowledge.applied.get(actor, 0)
+        applied = self.replica.progress.applied.get(actor, 0)
         if type(parts["h"]) is not int:
             raise Malformed("a gap message must give the last update's position")
         if applied:
@@ -246,7 +246,7 @@ class UpdateReceiver:
         self.clocks.on_ahead(peer, parts["w"])
 
     def _on_probe(self, peer: str, parts: dict[str, Any]) -> None:
-        orphans = self.replica.knowledge.orphans(self.replica.identity.own)
+        orphans = self.replica.progress.orphans(self.replica.identity.own)
         known_heads = orphans | self.announcements.heads()
         self.replica.send(peer, message("heads", id=parts["id"], h=known_heads), False)
         if self.replica.outgoing.hurry(peer):

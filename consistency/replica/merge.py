@@ -57,7 +57,7 @@ class StateMerger:
     observer: Callable[[str], Callable[[str, str], None]]
     on_conflict: Callable[[Conflict], None]
     on_overwritten: Callable[[Conflict], None]
-    unread: Quarantine
+    quarantine: Quarantine
 
     def __post_init__(self) -> None:
         self.collected: Vector = {}
@@ -73,7 +73,7 @@ class StateMerger:
         """Return the initial context of a key that this host does not have."""
         if not self.collected or not self.is_complete(held, key):
             return {}
-        if (held.definition.name, key) in self.unread.rows:
+        if (held.definition.name, key) in self.quarantine.rows:
             return {}
         return self.known_of(held, key, self.collected)
 
@@ -169,7 +169,7 @@ class StateMerger:
         try:
             self.join_update(actor, update, group)
         except UsageError as error:
-            self.unread.keep(update[batches.STORE], update[batches.KEY], actor, update, error)
+            self.quarantine.keep(update[batches.STORE], update[batches.KEY], actor, update, error)
 
     def join_update(self, actor: int, update: batches.Update, group: int) -> None:
         """Merge an update. If it is unreadable, raise `UsageError` and change nothing."""

@@ -32,18 +32,18 @@ class ReplicaParts(Protocol):
     now: Callable[[], float]
     scheduler: Scheduler
     hlc: HybridClock
-    knowledge: ReplicationProgress
+    progress: ReplicationProgress
     log: RedoLog
     key_states: KeyStates
     key_owners: KeyOwners
-    unread: Quarantine
+    quarantine: Quarantine
     merger: StateMerger
     writer: Writer
     outgoing: UpdateSender
     freshness: Freshness
     flusher: Flusher
     identity: Identity
-    holding: UpdateAssembler
+    assembler: UpdateAssembler
 
     def plan_pump(self) -> None:
         """Schedule a push."""

@@ -38,11 +38,11 @@ class Recovery:
 
     def run(self, host_id: str) -> RecoveredState:
         """Load the mark and replay the log. Raises `CorruptStorage`."""
-        knowledge, merger, log = self.replica.knowledge, self.replica.merger, self.replica.log
+        progress, merger, log = self.replica.progress, self.replica.merger, self.replica.log
         body = self.replica.key_states.disk.get(META, MARK)
         mark = FlushCheckpoint(0, 0, {}, {}, {}) if body is None else FlushCheckpoint.decode(body)
-        knowledge.seen.update(mark.applied)
-        knowledge.actors.update(mark.actors)
+        progress.seen.update(mark.applied)
+        progress.actors.update(mark.actors)
         merger.collected = mark.collected
         merger.whole = lambda partition, replicas: False  # disables the cut during the replay
         last = mark.group << PLACE_BITS
@@ -51,11 +51,11 @@ class Recovery:
             self._replay(position, body, mark.group)
         merger.whole = lambda partition, replicas: True
         log.begin_after(last)
-        knowledge.waiting.clear()
-        knowledge.applied.update(knowledge.seen)
+        progress.waiting.clear()
+        progress.applied.update(progress.seen)
         for actor in self._own:
-            knowledge.actors[actor] = host_id
-        logged = knowledge.seen.get(self._actor, 0)
+            progress.actors[actor] = host_id
+        logged = progress.seen.get(self._actor, 0)
         head = max(mark.head, logged) if self._actor in mark.actors else logged
         return RecoveredState(mark, head, logged)
 
@@ -68,18 +68,18 @@ class Recovery:
             self.replica.log.found_foreign(position)
         if group <= flushed_group:
             return
-        knowledge = self.replica.knowledge
+        progress = self.replica.progress
         if isinstance(record, batches.Batch):
             for update in record.updates:
                 self.replica.merger.apply(record.actor, update, 0)
-                knowledge.saw_ahead(update[batches.DEPS] or {})
-            if record.prev <= knowledge.seen.get(record.actor, 0):
-                knowledge.saw(record.actor, record.upto, group)
+                progress.saw_ahead(update[batches.DEPS] or {})
+            if record.prev <= progress.seen.get(record.actor, 0):
+                progress.saw(record.actor, record.upto, group)
             else:
-                knowledge.saw_ahead({record.actor: record.upto})
+                progress.saw_ahead({record.actor: record.upto})
         elif isinstance(record, batches.States):
             for name, key, wire in record.entries:
                 self.join(name, key, wire)
         else:
             for actor, seq in record.vector.items():
-                knowledge.saw(actor, seq, group)
+                progress.saw(actor, seq, group)

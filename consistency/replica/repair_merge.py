@@ -41,7 +41,7 @@ class ExchangeStates:
         self._done: list[tuple[int, Callable[[], None]]] = []
         """(commit group, callback to run once that group is synced)"""
         config = self.replica.config
-        self._staging = StateAssembler(config.parts_bytes_max, config.silence_s)
+        self._assembler = StateAssembler(config.parts_bytes_max, config.silence_s)
 
     def on_synced(self, group: int) -> None:
         """Run the callbacks that wait for commit groups up to `group`."""
@@ -52,7 +52,7 @@ class ExchangeStates:
         self, entry: list[Any], size_bytes: int, done: Callable[[AbsorbResult], None]
     ) -> None:
         """Buffer a part of a large state until the next `absorb` of its key."""
-        if self._staging.keep(entry, size_bytes, self.replica.now()):
+        if self._assembler.keep(entry, size_bytes, self.replica.now()):
             self.replica.scheduler.call_soon(lambda: done(AbsorbResult()))
         else:
             self.absorb([entry], done)
@@ -64,14 +64,14 @@ class ExchangeStates:
                 self.absorb(entries, lambda _: None)
 
     def join_parts_of(self, store: str, key: str) -> None:
-        self.join_parts(self._staging.take(store, key))
+        self.join_parts(self._assembler.take(store, key))
 
     def join_old_parts(self) -> None:
-        self.join_parts(self._staging.take_old(self.replica.now()))
+        self.join_parts(self._assembler.take_old(self.replica.now()))
 
     def absorb(self, entries: list[list[Any]], done: Callable[[AbsorbResult], None]) -> None:
         """Validate and merge states, and quarantine unreadable ones. Raises `UsageError`."""
-        parts = [part for entry in entries for part in self._staging.take(*entry[:2])]
+        parts = [part for entry in entries for part in self._assembler.take(*entry[:2])]
         entries, has_parts = [*parts, *entries], bool(parts)
         if len(entries) > ABSORB_ENTRIES_MAX:
             raise Malformed(f"too many states in one message: {len(entries)}")
@@ -101,7 +101,7 @@ class ExchangeStates:
         gone: list[tuple[str, str]] = []
         logged: list[list[Any]] = []
         for entry, error in unread:
-            if self.replica.unread.keep(entry[0], entry[1], 0, entry[2], error):
+            if self.replica.quarantine.keep(entry[0], entry[1], 0, entry[2], error):
                 logged.append(entry)
         for entry, state in taken:
             name, key, _ = entry
@@ -125,8 +125,8 @@ class ExchangeStates:
 
         With an outdated ring it may not: peers already leave out the keys that it no longer owns.
         """
-        knowledge = self.replica.knowledge
-        return self.replica.key_owners.epoch >= knowledge.newest_epoch and knowledge.covers(cut)
+        progress = self.replica.progress
+        return self.replica.key_owners.epoch >= progress.newest_epoch and progress.covers(cut)
 
     def _cut_of(self, gone: list[tuple[str, str]]) -> Vector:
         """Return the part of this host's cut that is valid for all of these keys."""
@@ -149,28 +149,28 @@ class ExchangeStates:
         try:
             self.join(name, key, state_or_cut(wire), 0)
         except UsageError as error:
-            self.replica.unread.keep(name, key, 0, wire, error)
+            self.replica.quarantine.keep(name, key, 0, wire, error)
 
     def join(self, name: str, key: str, state: KeyState | Vector, group: int) -> bool:
         merger = self.replica.merger
         if isinstance(state, dict):
             return merger.drop_dead(name, key, state, group)
-        self.replica.knowledge.saw_ahead(seen_by(state))
+        self.replica.progress.saw_ahead(seen_by(state))
         return merger.join_state(name, key, state, group)
 
     def advance(self, vector: Vector, done: Callable[[], None]) -> None:
         """Record that an exchange has delivered all of this host's updates up to `vector`."""
-        knowledge, group = self.replica.knowledge, self.replica.log.group
+        progress, group = self.replica.progress, self.replica.log.group
         notification = {
             actor: seq
             for actor, seq in vector.items()
-            if actor != self.replica.writer.actor and seq > knowledge.seen.get(actor, 0)
+            if actor != self.replica.writer.actor and seq > progress.seen.get(actor, 0)
         }
         if not notification:
             self.replica.scheduler.call_soon(done)
             return
         for actor, seq in notification.items():
-            knowledge.saw(actor, seq, group)
+            progress.saw(actor, seq, group)
         self.replica.log.append(batches.encode_advance(notification))
         self._done.append((group, done))
         self.replica.freshness.on_seen()

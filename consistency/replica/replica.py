@@ -108,7 +108,7 @@ class StoreReplica(ReplicaComponents):
         """Set the members, which may all make updates. Freshness is measured against them."""
         for host in set(self.key_owners.members) - set(hosts):
             self.freshness.forget(host)
-            self.knowledge.reports.pop(host, None)  # hosts with its updates now report them
+            self.progress.reports.pop(host, None)  # hosts with its updates now report them
         self.key_owners.members = tuple(hosts)
         self._check_ring()
 
@@ -140,12 +140,12 @@ class StoreReplica(ReplicaComponents):
     @property
     def durable(self) -> int:
         """The last sequence number of this host that is on its disk."""
-        return self.knowledge.applied.get(self.writer.actor, 0)
+        return self.progress.applied.get(self.writer.actor, 0)
 
     @property
     def actors(self) -> dict[int, str]:
         """The host of every known actor."""
-        return self.knowledge.actors
+        return self.progress.actors
 
     @property
     def synced_lsn(self) -> int:
@@ -156,16 +156,16 @@ class StoreReplica(ReplicaComponents):
 
         If not, the writers are asked to lift their limit on progress notices to this host.
         """
-        covered = self.knowledge.covers(vector)
+        covered = self.progress.covers(vector)
         if not covered and not self.key_owners.everywhere:
             self._hurry_writers(vector)
         return covered
 
     def _hurry_writers(self, vector: Mapping[int, int]) -> None:
-        now, knowledge = self.now(), self.knowledge
+        now, progress = self.now(), self.progress
         for actor, seq in vector.items():
-            host = knowledge.actors.get(actor, self.host_id)
-            if host == self.host_id or seq <= knowledge.seen.get(actor, 0):
+            host = progress.actors.get(actor, self.host_id)
+            if host == self.host_id or seq <= progress.seen.get(actor, 0):
                 continue
             if now - self._hurried_at.get(host, -HURRY_S) >= HURRY_S / 2:
                 self._hurried_at[host] = now
@@ -276,15 +276,15 @@ class StoreReplica(ReplicaComponents):
         self, unheard: Callable[[int, int], frozenset[str]], orphaned: Callable[[int, int], bool]
     ) -> None:
         """Set the reporters of missing updates; see `Rebalancer.unheard` and `orphaned`."""
-        knowledge = self.knowledge
+        progress = self.progress
 
         def missing(partition: int, replicas: int) -> frozenset[int]:
             away = unheard(partition, replicas)
             if not away:
                 return NOBODY
             if orphaned(partition, replicas):
-                return frozenset((*knowledge.actors, *knowledge.seen))
-            return frozenset(actor for actor, host in knowledge.actors.items() if host in away)
+                return frozenset((*progress.actors, *progress.seen))
+            return frozenset(actor for actor, host in progress.actors.items() if host in away)
 
         self.merger.missing = missing
 
@@ -319,7 +319,7 @@ class StoreReplica(ReplicaComponents):
         if ring is None or ring.before is not None:
             return {}
         # Former actors of this host count too: after a rollback, others have more of them.
-        return self.knowledge.buried([self.identity.actor], others, ring.epoch)
+        return self.progress.buried([self.identity.actor], others, ring.epoch)
 
     def unpushed(self, host: str) -> int:
         """Return the size in bytes of the local updates that `host` has not acknowledged."""

@@ -34,7 +34,7 @@ class Collector:
     host_id: str
     key_states: KeyStates
     merger: StateMerger
-    knowledge: ReplicationProgress
+    progress: ReplicationProgress
     scheduler: Scheduler
     key_owners: KeyOwners
 
@@ -59,7 +59,7 @@ class Collector:
         if ring is None or ring.before is not None or self.host_id not in ring.hosts:
             return {}
         members = (self.host_id, *self.key_owners.others())
-        return self.knowledge.stable(self.host_id, members, ring.epoch)
+        return self.progress.stable(self.host_id, members, ring.epoch)
 
     def run(self) -> None:
         """Resume the last pass, or start a new one if the cut or the candidates have changed."""

@@ -117,9 +117,13 @@ class _PeerSync:
     """Runs exchanges with one peer in sequence, grouping stores that need the same partitions."""
 
     def __init__(
-        self, site: RingContext, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]
+        self,
+        context: RingContext,
+        peer: str,
+        parts: Parts,
+        done: Callable[[bool, list[Report]], None],
     ) -> None:
-        self._site, self._peer, self._parts, self._done = site, peer, parts, done
+        self._context, self._peer, self._parts, self._done = context, peer, parts, done
         self._handled: set[str] = set()
         self._others: dict[str, int] = {}
         self._reports: list[Report] = []
@@ -133,7 +137,7 @@ class _PeerSync:
 
     def _groups(self) -> list[tuple[frozenset[int], Sequence[str]]]:
         """What is still to be compared."""
-        known = self._others | dict(self._site.data.stores())
+        known = self._others | dict(self._context.data.stores())
         names = known.keys() - self._handled
         groups: dict[frozenset[int], list[str]] = {}
         if not self._handled and not self._reports:
@@ -151,13 +155,13 @@ class _PeerSync:
         (parts, stores), *rest = groups
 
         def ended(report: Report) -> None:
-            self._site.on_report(report)
+            self._context.on_report(report)
             self._reports.append(report)
             self._others.update(report.others)
-            if report.complete and self._site.running:
+            if report.complete and self._context.running:
                 self._next(rest)
             else:
                 self._done(False, self._reports)
 
-        if not self._site.exchange.start(self._peer, stores, parts, ended):
+        if not self._context.exchange.start(self._peer, stores, parts, ended):
             self._done(False, self._reports)

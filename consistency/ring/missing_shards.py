@@ -62,14 +62,14 @@ class AbsentMembers:
     """The unreachable members of one host, and the shards in which their data may be missing.
 
     Args:
-        site: The host.
+        context: The host.
         on_change: Called when a record was cleared, and when the records have reached the disk.
     """
 
-    def __init__(self, site: RingContext, on_change: Callable[[], None]) -> None:
-        self._site = site
+    def __init__(self, context: RingContext, on_change: Callable[[], None]) -> None:
+        self._context = context
         self._on_change = on_change
-        saved = site.data.load_absent()
+        saved = context.data.load_absent()
         self._shards: ByMember = {} if saved is None else from_plain(saved[0])
         self.orphans: ByMember = {} if saved is None else from_plain(saved[1])
         """The subset of each member's shards that no reachable host had."""
@@ -164,7 +164,7 @@ class AbsentMembers:
             self._saved = max(self._saved, number)
             self._on_change()
 
-        self._site.data.save_absent([to_plain(shards), to_plain(orphans)], saved)
+        self._context.data.save_absent([to_plain(shards), to_plain(orphans)], saved)
 
     # --- comparing ------------------------------------------------------------------------------
 
@@ -173,9 +173,9 @@ class AbsentMembers:
         if not self._spoke:
             return
         sources = self._sources(placement)
-        now = self._site.clock.monotonic()
-        room = self._site.config.syncs_max - len(self._running)
-        for peer in sorted(sources & self._site.up - self._compared - self._running):
+        now = self._context.clock.monotonic()
+        room = self._context.config.syncs_max - len(self._running)
+        for peer in sorted(sources & self._context.up - self._compared - self._running):
             if room > 0 and now >= self._retry_at.get(peer, 0.0):
                 room -= 1
                 self._sync_with(peer, placement)
@@ -183,17 +183,17 @@ class AbsentMembers:
             heard, self._spoke = self._spoke, set()
             self._accepted.clear()
             # One copy is enough. Only the updates of the other holders may still be missing.
-            returned = filter(self._site.hooks.has_kept_data, heard & self._compared)
+            returned = filter(self._context.hooks.has_kept_data, heard & self._compared)
             recovered = NO_SHARDS.union(*(self.orphans.get(host, NO_SHARDS) for host in returned))
             self._keep(lambda member, _: member not in heard, recovered)
             self._on_change()
 
     def _losses_are_accepted(self) -> bool:
         """Report the shards that only removed hosts had. Return True once that is done."""
-        site = self._site
-        removed = self._spoke - site.members - self._compared
+        context = self._context
+        removed = self._spoke - context.members - self._compared
         kept = NO_SHARDS.union(*(s for member, s in self.orphans.items() if member not in removed))
-        counts = set(site.data.stores().values())
+        counts = set(context.data.stores().values())
         hosts = sorted(
             member
             for member in removed - self._accepted
@@ -206,13 +206,13 @@ class AbsentMembers:
                 self._reporting = False
                 self._accepted.update(hosts)
 
-            site.hooks.on_lost(hosts, accepted)
+            context.hooks.on_lost(hosts, accepted)
         return self._accepted.issuperset(hosts)
 
     def _is_done_with(self, peer: str) -> bool:
         if peer in self._compared:
             return True
-        return peer not in self._spoke and self._site.is_gone(peer)
+        return peer not in self._spoke and self._context.is_gone(peer)
 
     def _missing(self) -> frozenset[Shard]:
         return NO_SHARDS.union(*(self._shards[member] for member in self._spoke))
@@ -222,10 +222,10 @@ class AbsentMembers:
             placement.destinations(partition, replicas) for replicas, partition in self._missing()
         )
         found = {host for hosts in holders for host in hosts}
-        return (found | self._spoke & self._site.members) - {self._site.host_id}
+        return (found | self._spoke & self._context.members) - {self._context.host_id}
 
     def _sync_with(self, peer: str, placement: Placement) -> None:
-        site, turn, missing = self._site, self._turn, self._missing()
+        context, turn, missing = self._context, self._turn, self._missing()
         was_absent = peer in self._spoke
 
         def parts(replicas: int) -> frozenset[int]:
@@ -237,12 +237,12 @@ class AbsentMembers:
             if turn == self._turn and complete:
                 self._compared.add(peer)
             elif turn == self._turn:
-                self._retry_at[peer] = site.clock.monotonic() + site.config.retry_s
+                self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
             if turn == self._turn:
                 self.work(placement)
 
         self._running.add(peer)
-        site.sync(peer, parts, done)
+        context.sync(peer, parts, done)
 
 
 def _union(*records: ByMember) -> ByMember:

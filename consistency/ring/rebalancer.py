@@ -27,11 +27,11 @@ NAMED_HOSTS_MAX = 3
 class Rebalancer:
     """The rebalancing of one host. Its methods do not block, and must be called from one thread."""
 
-    def __init__(self, site: RingContext) -> None:
-        self._site = site
-        self.gaining = ShardAcquisition(self._site)
-        self.dropping = ShardRelease(self._site)
-        self.maintenance = RepairSchedule(self._site, self.gaining)
+    def __init__(self, context: RingContext) -> None:
+        self._context = context
+        self.acquisition = ShardAcquisition(self._context)
+        self.release = ShardRelease(self._context)
+        self.maintenance = RepairSchedule(self._context, self.acquisition)
         self._timer = NO_TIMER
         self._drained: list[Callable[[], None]] = []
         self.leaving = False
@@ -40,23 +40,23 @@ class Rebalancer:
 
     def start(self) -> None:
         """Start ticking, with the ring that the replica last used."""
-        ring = self._site.data.ring
+        ring = self._context.data.ring
         if ring is not None:
             self.on_ring(ring)
         self._on_tick()
 
     def stop(self) -> None:
         """Start no more work. The caller stops running exchanges through `Exchange.stop`."""
-        self._site.running = False
+        self._context.running = False
         self._timer.cancel()
 
     def _on_tick(self) -> None:
-        if not self._site.running:
+        if not self._context.running:
             return
-        tick_s = self._site.config.tick_s
-        self._timer = self._site.scheduler.call_later(tick_s, self._on_tick)
-        self.gaining.work()
-        self.dropping.work()
+        tick_s = self._context.config.tick_s
+        self._timer = self._context.scheduler.call_later(tick_s, self._on_tick)
+        self.acquisition.work()
+        self.release.work()
         self.maintenance.work()
         self._check_drain()
 
@@ -64,32 +64,32 @@ class Rebalancer:
 
     def on_ring(self, ring: Ring) -> None:
         """Adopt a ring, unless the rebalancer or the replica already knows a newer one."""
-        site = self._site
-        if site.data.ring is not None and ring.epoch < site.data.ring.epoch:
+        context = self._context
+        if context.data.ring is not None and ring.epoch < context.data.ring.epoch:
             return
-        if site.placement is not None and ring.epoch <= site.placement.ring.epoch:
+        if context.placement is not None and ring.epoch <= context.placement.ring.epoch:
             return
-        site.placement = placement = Placement(ring)
-        self.dropping.on_ring(placement)
+        context.placement = placement = Placement(ring)
+        self.release.on_ring(placement)
         self.maintenance.on_ring(placement)
-        self.gaining.on_ring(placement)
+        self.acquisition.on_ring(placement)
 
     def on_members(self, members: Iterable[str]) -> None:
         """Set the group's voters and learners, which may all make updates."""
-        self._site.members = frozenset(members)
-        self.gaining.on_members()
+        self._context.members = frozenset(members)
+        self.acquisition.on_members()
 
     def on_peer(self, peer: str, up: bool) -> None:
         """Handle a link going up or down. The caller must also notify the `Exchange`."""
-        site = self._site
-        if up and peer not in site.up:
-            site.up.add(peer)
-            site.down_since.pop(peer, None)
-            self.gaining.work()
+        context = self._context
+        if up and peer not in context.up:
+            context.up.add(peer)
+            context.down_since.pop(peer, None)
+            self.acquisition.work()
             self.maintenance.on_peer_up(peer)
         elif not up:
-            site.up.discard(peer)
-            site.down_since.setdefault(peer, site.clock.monotonic())
+            context.up.discard(peer)
+            context.down_since.setdefault(peer, context.clock.monotonic())
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a `rescanned` message. Raises `UsageError` if it is malformed."""
@@ -98,7 +98,7 @@ class Rebalancer:
             raise Malformed("invalid key transfer message")
         if not 0 <= epoch <= EPOCH_MAX_RINGS:
             raise Malformed("a ring's epoch is an integer from 0 to 2**53")
-        self.gaining.on_rescanned(
+        self.acquisition.on_rescanned(
             peer, epoch, missing_shards.from_plain(message.get("orphans", {}))
         )
 
@@ -110,48 +110,51 @@ class Rebalancer:
 
     def ready(self, partition: int, replicas: int) -> bool:
         """Return whether this host has all of `partition` in stores with that replica count."""
-        return self.gaining.ready(partition, replicas)
+        return self.acquisition.ready(partition, replicas)
 
     def unheard(self, partition: int, replicas: int) -> frozenset[str]:
         """Return the members whose updates to a shard may be missing, whatever `applied` says."""
-        return self.gaining.absent.of((replicas, partition))
+        return self.acquisition.absent.of((replicas, partition))
 
     def orphaned(self, partition: int, replicas: int) -> bool:
         """Return whether a shard's data may exist only on members that are unreachable."""
-        return self.gaining.absent.is_orphaned((replicas, partition))
+        return self.acquisition.absent.is_orphaned((replicas, partition))
 
     def orphaned_by(self, partition: int, replicas: int) -> frozenset[str]:
         """Return the unreachable members that have the only copies of a shard's data."""
-        return self.gaining.absent.holders((replicas, partition))
+        return self.acquisition.absent.holders((replicas, partition))
 
     def absent_holders(self) -> list[list[str]]:
         """Return the distinct results of `orphaned_by` for the shards of existing stores."""
-        absent, counts = self.gaining.absent, set(self._site.data.stores().values())
+        absent, counts = self.acquisition.absent, set(self._context.data.stores().values())
         shards = {shard for theirs in absent.orphans.values() for shard in theirs}
         holders = {absent.holders(shard) for shard in shards if shard[0] in counts}
         return sorted(map(sorted, holders))
 
     def depends_on(self, host: str) -> bool:
         """Return whether `host` is the only member that holds some shard of an existing store."""
-        site = self._site
-        if site.placement is None or len(site.members) < 2:  # the last member cannot be removed
+        context = self._context
+        if (
+            context.placement is None or len(context.members) < 2
+        ):  # the last member cannot be removed
             return False
         return any(
-            [h for h in site.placement.former(partition, replicas) if h in site.members] == [host]
-            for replicas in set(site.data.stores().values())
-            for partition in site.placement.held(host, replicas)
+            [h for h in context.placement.former(partition, replicas) if h in context.members]
+            == [host]
+            for replicas in set(context.data.stores().values())
+            for partition in context.placement.held(host, replicas)
         )
 
     def rescan_fields(self) -> dict[str, Any]:
         """Return what a new owner must learn along with this host's `rescanned` message."""
-        orphans = self.gaining.absent.orphans
+        orphans = self.acquisition.absent.orphans
         return {"orphans": missing_shards.to_plain(orphans)} if orphans else {}
 
     def report(self) -> HostReport:
         """Return the status to send to the coordinator every second and after `hooks.on_ready`."""
-        placement = self._site.placement
+        placement = self._context.placement
         epoch = 0 if placement is None else placement.ring.epoch
-        return HostReport(epoch, self.gaining.done, self.leaving)
+        return HostReport(epoch, self.acquisition.done, self.leaving)
 
     def drain(self, done: Callable[[], None]) -> None:
         """Ask to leave the ring, and call `done()` once all data has been handed over.
@@ -166,7 +169,7 @@ class Rebalancer:
 
     def what_holds_up(self) -> str:
         """Explain why `drain` has not finished."""
-        return _why_blocked(self._site, self.dropping)
+        return _why_blocked(self._context, self.release)
 
     def stay(self) -> None:
         """Cancel `drain`. Its callbacks are not called."""
@@ -175,57 +178,57 @@ class Rebalancer:
         self._make_updates(True)
 
     def _make_updates(self, make: bool) -> None:
-        self._site.data.refuse_updates(refuse=not make)
-        self.dropping.makes_updates(make)
+        self._context.data.refuse_updates(refuse=not make)
+        self.release.makes_updates(make)
 
     def _check_drain(self) -> None:
-        placement = self._site.placement
+        placement = self._context.placement
         if not self._drained or placement is None:
             return
         ring = placement.ring
-        gone = ring.before is None and ring.hosts and self._site.host_id not in ring.hosts
+        gone = ring.before is None and ring.hosts and self._context.host_id not in ring.hosts
         if not gone:
             return
-        if not self.dropping.gives:
+        if not self.release.gives:
             self._make_updates(False)  # otherwise some update would always be in flight
-        if any(self._site.data.unpushed(host) for host in ring.hosts):
+        if any(self._context.data.unpushed(host) for host in ring.hosts):
             return
-        self._site.data.settle()
-        if self.dropping.handed_over():
+        self._context.data.settle()
+        if self.release.handed_over():
             waiting, self._drained = self._drained, []
             for done in waiting:
                 done()
 
     def statistics(self) -> dict[str, object]:
         return {
-            "gaining": self.gaining.statistics(),
-            "dropping": self.dropping.statistics(),
+            "gaining": self.acquisition.statistics(),
+            "dropping": self.release.statistics(),
             "upkeep": self.maintenance.statistics(),
             "leaving": self.leaving,
         }
 
 
-def _why_blocked(site: RingContext, dropping: ShardRelease) -> str:
+def _why_blocked(context: RingContext, release: ShardRelease) -> str:
     """Return the reason as a clause for an error message."""
-    placement = site.placement
+    placement = context.placement
     if placement is None:
         return "it does not know the ring of key owners yet"
     ring = placement.ring
-    others = [host for host in ring.hosts if host != site.host_id]
+    others = [host for host in ring.hosts if host != context.host_id]
     if not others:
         return "there is no other host that could take them over"
-    site.data.settle()
-    why = {report.peer: report.why for report in site.reports if report.why}
+    context.data.settle()
+    why = {report.peer: report.why for report in context.reports if report.why}
     found: list[str] = []
     for host in others:
-        lacks = _lacks(site, placement, dropping, host)
+        lacks = _lacks(context, placement, release, host)
         if lacks is not None and len(found) < NAMED_HOSTS_MAX:
-            away = "" if host in site.up else " (out of reach)"
+            away = "" if host in context.up else " (out of reach)"
             because = f" ({why[host]})" if host in why else ""
             found.append(f"host {host!r}{away} is not known to have {lacks}{because}")
     if found:
         return "; ".join(found)
-    unheard = [host for host in others if host not in site.up]
+    unheard = [host for host in others if host not in context.up]
     if unheard:
         return f"{', '.join(map(repr, unheard))} cannot be reached from here"
     return (
@@ -234,38 +237,38 @@ def _why_blocked(site: RingContext, dropping: ShardRelease) -> str:
 
 
 def _lacks(
-    site: RingContext, placement: Placement, dropping: ShardRelease, host: str
+    context: RingContext, placement: Placement, release: ShardRelease, host: str
 ) -> str | None:
     """Describe some data that `host` needs before this host can leave, or return None."""
-    made = site.data.unpushed_key(host)
+    made = context.data.unpushed_key(host)
     if made is not None:
         return f"the last update made here of store {made[0]!r}, key {made[1]!r}"
-    stray = _stray(site, placement, dropping, host)
+    stray = _stray(context, placement, release, host)
     if stray is not None:
         return f"store {stray[0]!r}, key {stray[1]!r}"
     return (
         "the updates that this host has not yet written to disk"
-        if site.data.unpushed(host)
+        if context.data.unpushed(host)
         else None
     )
 
 
 def _stray(
-    site: RingContext, placement: Placement, dropping: ShardRelease, host: str
+    context: RingContext, placement: Placement, release: ShardRelease, host: str
 ) -> tuple[str, str] | None:
     """Return (store, key) of the first local key that `host` has yet to take over."""
-    for store, replicas in site.data.stores().items():
+    for store, replicas in context.data.stores().items():
         if placement.ring.before is not None:
             lacking = placement.gained(host, replicas)
-        elif site.host_id not in placement.ring.hosts:
-            lacking = dropping.lacking(host, store)
+        elif context.host_id not in placement.ring.hosts:
+            lacking = release.lacking(host, store)
         else:
             continue
-        tree = site.data.tree(store)
+        tree = context.data.tree(store)
         for partition in sorted(lacking):
             first = partition * PAGE_BUCKETS
             digests = tree.level(BUCKET_LEVEL, first, PAGE_BUCKETS)
             for at, digest in enumerate(digests):
                 if digest:
-                    return store, min(key for key, _ in site.data.bucket(store, first + at))
+                    return store, min(key for key, _ in context.data.bucket(store, first + at))
     return None

@@ -29,9 +29,9 @@ PUT_OFF_EXCHANGES_MAX = 6
 class RepairSchedule:
     """Runs the periodic and gap-triggered exchanges of one host."""
 
-    def __init__(self, site: RingContext, gaining: ShardAcquisition) -> None:
-        self._site = site
-        self._gaining = gaining
+    def __init__(self, context: RingContext, acquisition: ShardAcquisition) -> None:
+        self._context = context
+        self._acquisition = acquisition
         self._due_at = 0.0
         self._wanted: deque[str] = deque()
         self._gaps: set[str] = set()
@@ -58,7 +58,7 @@ class RepairSchedule:
     def on_peer_up(self, peer: str) -> None:
         """Handle a reconnected peer. The host with the lower ID starts the exchange."""
         self._retry_at.pop(peer, None)
-        if self._site.host_id < peer:
+        if self._context.host_id < peer:
             self._want(peer)
         self.work()
 
@@ -67,7 +67,7 @@ class RepairSchedule:
         self.asked += 1
         self._gaps.add(peer)
         self._want(peer)
-        for other in sorted(self._site.up):  # they may own shards that `peer` does not
+        for other in sorted(self._context.up):  # they may own shards that `peer` does not
             self._want(other)
         self.work()
 
@@ -76,41 +76,41 @@ class RepairSchedule:
             self._wanted.append(peer)
 
     def _plan(self) -> None:
-        site = self._site
-        delay_s = site.config.anti_entropy_s * site.rng.uniform(0.5, 1.5)
-        self._due_at = site.clock.monotonic() + delay_s
+        context = self._context
+        delay_s = context.config.anti_entropy_s * context.rng.uniform(0.5, 1.5)
+        self._due_at = context.clock.monotonic() + delay_s
 
     # --- work -------------------------------------------------------------------------------------
 
     def work(self) -> None:
         """Start the next exchange if one is due. Called at every tick."""
-        site = self._site
-        if self._running or not site.running or site.placement is None:
+        context = self._context
+        if self._running or not context.running or context.placement is None:
             return
-        now = site.clock.monotonic()
-        self._notice_lost_folders(site.placement, now)
+        now = context.clock.monotonic()
+        self._notice_lost_folders(context.placement, now)
         for peer in list(self._wanted):
-            if peer in site.up and now >= self._retry_at.get(peer, 0.0):
+            if peer in context.up and now >= self._retry_at.get(peer, 0.0):
                 self._wanted.remove(peer)
-                self._sync(peer, site.placement)
+                self._sync(peer, context.placement)
                 return
         if now >= self._due_at:
             self._plan()
-            if site.data.busy and self._put_off < PUT_OFF_EXCHANGES_MAX:
+            if context.data.busy and self._put_off < PUT_OFF_EXCHANGES_MAX:
                 self._put_off += 1
                 return
             self._put_off = 0
-            peers = sorted(peer for peer in site.up if self._shares(peer, site.placement))
+            peers = sorted(peer for peer in context.up if self._shares(peer, context.placement))
             if peers:
                 self.periodic += 1
-                self._sync(site.rng.choice(peers), site.placement)
+                self._sync(context.rng.choice(peers), context.placement)
 
     def _notice_lost_folders(self, placement: Placement, now: float) -> None:
         """Compare with every peer as soon as they report updates of a folder that is gone.
 
         Backups and bounded reads fail until then, and periodic exchanges can take a minute.
         """
-        noticed = self._site.data.buried().items() - self._buried_at.keys()
+        noticed = self._context.data.buried().items() - self._buried_at.keys()
         if noticed:
             self._buried_at.update(dict.fromkeys(sorted(noticed), now))
             for peer in self._sharing_peers(placement):
@@ -118,18 +118,18 @@ class RepairSchedule:
             self._bury(placement)  # immediate if this host shares no keys with a peer
 
     def _sharing_peers(self, placement: Placement) -> list[str]:
-        others = (host for host in placement.ring.hosts if host != self._site.host_id)
+        others = (host for host in placement.ring.hosts if host != self._context.host_id)
         return [host for host in others if self._shares(host, placement)]
 
     def _shares(self, peer: str, placement: Placement) -> bool:
-        host = self._site.host_id
-        numbers = self._site.numbers_of_replicas()
+        host = self._context.host_id
+        numbers = self._context.numbers_of_replicas()
         return any(placement.shared(host, peer, number) for number in numbers)
 
     def _sync(self, peer: str, placement: Placement) -> None:
         """Compare the shared shards with `peer` or, after a gap, all shards held here."""
-        site, gap = self._site, peer in self._gaps
-        host, began = site.host_id, site.clock.monotonic()
+        context, gap = self._context, peer in self._gaps
+        host, began = context.host_id, context.clock.monotonic()
 
         def parts(replicas: int) -> frozenset[int]:
             if gap:
@@ -138,38 +138,40 @@ class RepairSchedule:
 
         def done(complete: bool, reports: list[Report]) -> None:
             self._running = ""
-            if site.placement is placement and complete and reports:
+            if context.placement is placement and complete and reports:
                 self._compared[peer] = began
                 self._earn(peer, placement, reports, gap)
                 self._bury(placement)
             if complete:
                 self._gaps.discard(peer)
-            elif gap or peer in site.up:
-                self._retry_at[peer] = site.clock.monotonic() + site.config.retry_s
+            elif gap or peer in context.up:
+                self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
                 self._want(peer)
             self.work()
 
         self._running = peer
-        site.sync(peer, parts, done)
+        context.sync(peer, parts, done)
 
     # --- advancing the applied vector -------------------------------------------------------------
 
     def _earn(
         self, peer: str, placement: Placement, reports: list[Report], everything: bool
     ) -> None:
-        ring, host = placement.ring, self._site.host_id
+        ring, host = placement.ring, self._context.host_id
         if ring.before is not None:
             return
         applied = meet(dict(report.applied) for report in reports)
         vector: dict[int, int] = {}
         alone = any(
-            other not in self._compared for other in self._site.up if self._shares(other, placement)
+            other not in self._compared
+            for other in self._context.up
+            if self._shares(other, placement)
         )  # updates that this host's lost folder had acknowledged may exist only on other peers
-        numbers = self._site.numbers_of_replicas().union(*(r.others.values() for r in reports))
+        numbers = self._context.numbers_of_replicas().union(*(r.others.values() for r in reports))
         shards = {(n, p) for n in numbers for p in placement.held(host, n)}
         if everything and not alone and len({report.actors for report in reports}) == 1:
             self._record_uncompared(shards, placement)
-            if self._gaining.absent.is_saved:  # otherwise the peer reports the gap again
+            if self._acquisition.absent.is_saved:  # otherwise the peer reports the gap again
                 vector = {actor: applied.get(actor, 0) for actor in reports[0].actors}
         held: set[Shard | str] = {*shards}
         if REPLICAS_UNKNOWN in numbers:  # any other host may be the only other owner
@@ -192,27 +194,29 @@ class RepairSchedule:
         """
         orphans: dict[str, set[Shard]] = {}
         for replicas, partition in shards:
-            others = set(placement.owners(partition, replicas)) - {self._site.host_id}
+            others = set(placement.owners(partition, replicas)) - {self._context.host_id}
             if others.isdisjoint(self._compared):
                 for other in others:
                     orphans.setdefault(other, set()).add((replicas, partition))
         if orphans:
-            self._gaining.add_orphans({host: frozenset(orphans[host]) for host in sorted(orphans)})
+            self._acquisition.add_orphans(
+                {host: frozenset(orphans[host]) for host in sorted(orphans)}
+            )
 
     def _bury(self, placement: Placement) -> None:
         """Advance the vector for lost actors, once every peer has been compared since the loss."""
         others = self._sharing_peers(placement)
         last = min((self._compared.get(host, 0.0) for host in others), default=math.inf)
-        buried = self._site.data.buried().items()
+        buried = self._context.data.buried().items()
         self._buried_at = {row: at for row, at in self._buried_at.items() if row in buried}
         self._advance(dict(row for row, since in self._buried_at.items() if last >= since))
 
     def _advance(self, vector: Mapping[int, int]) -> None:
-        applied = self._site.data.applied
+        applied = self._context.data.applied
         notification = {actor: seq for actor, seq in vector.items() if seq > applied.get(actor, 0)}
         if notification:
             self.advanced += 1
-            self._site.data.advance(notification, lambda: None)
+            self._context.data.advance(notification, lambda: None)
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -21,8 +21,8 @@ from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shar
 class ShardAcquisition:
     """The shards that this host takes over under the current ring."""
 
-    def __init__(self, site: RingContext) -> None:
-        self._site = site
+    def __init__(self, context: RingContext) -> None:
+        self._context = context
         self._epoch = 0
         self._pending = NO_SHARDS
         self._numbers: frozenset[int] = frozenset()
@@ -39,7 +39,7 @@ class ShardAcquisition:
         self._helped: set[str] = set()
         self._compared: set[str] = set()
         self._retry_at: dict[str, float] = {}
-        self.absent = AbsentMembers(site, self._on_absent_changed)
+        self.absent = AbsentMembers(context, self._on_absent_changed)
         self._reported_epoch = 0
         self.given_up = self.moves = 0
 
@@ -53,7 +53,7 @@ class ShardAcquisition:
         return partition in ready
 
     def _ready_partitions(self, replicas: int) -> frozenset[int]:
-        placement, host = self._site.placement, self._site.host_id
+        placement, host = self._context.placement, self._context.host_id
         if placement is None:
             return frozenset()
         held = placement.held(host, replicas)
@@ -68,14 +68,14 @@ class ShardAcquisition:
             self._epoch > 0
             and self._reported_epoch == self._epoch
             and self.absent.is_saved
-            and self._site.numbers_of_replicas() <= self._numbers
+            and self._context.numbers_of_replicas() <= self._numbers
         )
 
     # --- events ---------------------------------------------------------------------------------
 
     def on_ring(self, placement: Placement) -> None:
         """Follow a newer ring."""
-        ring, host = placement.ring, self._site.host_id
+        ring, host = placement.ring, self._context.host_id
         self._epoch = ring.epoch
         self._pending, self._numbers, self._inherited = NO_SHARDS, frozenset(), {}
         self._add_replica_counts(placement)
@@ -92,8 +92,8 @@ class ShardAcquisition:
 
     def _add_replica_counts(self, placement: Placement) -> None:
         """Plan the shards of replica counts that are new, as happens when a store is defined."""
-        host = self._site.host_id
-        numbers = self._site.numbers_of_replicas() - self._numbers
+        host = self._context.host_id
+        numbers = self._context.numbers_of_replicas() - self._numbers
         fresh = frozenset((n, p) for n in numbers for p in placement.gained(host, n))
         self._numbers |= numbers
         self._pending |= fresh
@@ -105,7 +105,7 @@ class ShardAcquisition:
 
     def on_members(self) -> None:
         """Follow a membership change, or the current list after a start with an older one."""
-        placement = self._site.placement
+        placement = self._context.placement
         if placement is None:
             return
         everyone = self._all_members(placement.ring)
@@ -118,17 +118,17 @@ class ShardAcquisition:
 
     def _stop_waiting_for_former_members(self) -> None:
         for host in self.absent.names():
-            if self._site.members and host not in self._everyone:
+            if self._context.members and host not in self._everyone:
                 self.absent.on_spoke(host)
 
     def _on_absent_changed(self) -> None:
         if self.done:
-            self._site.hooks.on_ready(self._epoch)
+            self._context.hooks.on_ready(self._epoch)
 
     def _all_members(self, ring: Ring) -> frozenset[str]:
         """Return the other hosts that may make updates or own data."""
-        hosts = self._site.members.union(ring.hosts, ring.before or ())
-        return hosts - {self._site.host_id}
+        hosts = self._context.members.union(ring.hosts, ring.before or ())
+        return hosts - {self._context.host_id}
 
     def on_rescanned(self, peer: str, epoch: int, orphans: ByMember) -> None:
         """Note that `peer` has pushed its log again under the ring of `epoch`.
@@ -149,7 +149,7 @@ class ShardAcquisition:
     def add_orphans(self, orphans: ByMember) -> None:
         """Record shards of this host whose data may exist only on the given members."""
         self._record_absent({}, orphans)
-        self._site.hooks.on_ready(self._epoch)
+        self._context.hooks.on_ready(self._epoch)
 
     def _record_absent(self, unheard: ByMember, orphans: ByMember) -> None:
         self.absent.add(unheard, orphans)
@@ -161,33 +161,37 @@ class ShardAcquisition:
 
     def work(self) -> None:
         """Do whatever is possible now. Called at every tick and after every event."""
-        site = self._site
-        if not site.running or site.placement is None or site.placement.ring.epoch != self._epoch:
+        context = self._context
+        if (
+            not context.running
+            or context.placement is None
+            or context.placement.ring.epoch != self._epoch
+        ):
             return
-        if not site.numbers_of_replicas() <= self._numbers:
-            self._add_replica_counts(site.placement)
+        if not context.numbers_of_replicas() <= self._numbers:
+            self._add_replica_counts(context.placement)
         if self._pending or self.absent:
             self._ask_again()
-        self.absent.work(site.placement)
+        self.absent.work(context.placement)
         if self._pending:
             self._sync()
         if self._finished():
             self._finish()
 
     def _ask_again(self) -> None:
-        now = self._site.clock.monotonic()
-        for member in sorted(self._members & self._site.up):
+        now = self._context.clock.monotonic()
+        for member in sorted(self._members & self._context.up):
             if now >= self._asked_at.get(member, now):
                 message = {"type": "st", "k": "rescan", "epoch": self._epoch}
-                self._site.send(member, message, False)
-                self._asked_at[member] = now + self._site.config.rescan_retry_s
+                self._context.send(member, message, False)
+                self._asked_at[member] = now + self._context.config.rescan_retry_s
 
     def _everyone_spoke(self) -> bool:
-        return all(self._site.is_gone(member) for member in self._members)
+        return all(self._context.is_gone(member) for member in self._members)
 
     def _sources(self) -> ByMember:
         """Return the former owners of the pending shards, each with the shards that it had."""
-        placement = self._site.placement
+        placement = self._context.placement
         found: dict[str, set[Shard]] = {}
         if placement is not None:
             for replicas, partition in sorted(self._pending):
@@ -198,23 +202,23 @@ class ShardAcquisition:
     def _sync(self) -> None:
         counts = self._everyone_spoke()
         had = self._compared if counts else self._helped
-        now = self._site.clock.monotonic()
+        now = self._context.clock.monotonic()
         waiting = [
             peer
             for peer in self._sources()
-            if peer in self._site.up
+            if peer in self._context.up
             and peer not in had | self._running
             and now >= self._retry_at.get(peer, 0.0)
         ]
-        self._site.rng.shuffle(waiting)
-        for peer in waiting[: max(0, self._site.config.syncs_max - len(self._running))]:
+        self._context.rng.shuffle(waiting)
+        for peer in waiting[: max(0, self._context.config.syncs_max - len(self._running))]:
             self._sync_with(peer, counts)
 
     def _sync_with(self, peer: str, counts: bool) -> None:
-        site, placement, epoch = self._site, self._site.placement, self._epoch
+        context, placement, epoch = self._context, self._context.placement, self._epoch
         if placement is None:
             return
-        host, pending = site.host_id, self._pending
+        host, pending = context.host_id, self._pending
 
         def parts(replicas: int) -> frozenset[int]:
             gained = placement.gained(host, replicas)
@@ -229,11 +233,11 @@ class ShardAcquisition:
                 if complete and counts:
                     self._compared.add(peer)
                 if not complete:
-                    self._retry_at[peer] = site.clock.monotonic() + site.config.retry_s
+                    self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
             self.work()
 
         self._running.add(peer)
-        site.sync(peer, parts, done)
+        context.sync(peer, parts, done)
 
     def _orphans(self, sources: ByMember) -> frozenset[Shard]:
         """Return the pending shards that were compared with no former owner."""
@@ -247,34 +251,34 @@ class ShardAcquisition:
         if not self._everyone_spoke():
             return False
         sources = self._sources()
-        if any(peer in self._site.up and peer not in self._compared for peer in sources):
+        if any(peer in self._context.up and peer not in self._compared for peer in sources):
             return False
         if not self._orphans(sources):
             return True
-        return all(self._site.is_gone(peer) for peer in sources if peer not in self._compared)
+        return all(self._context.is_gone(peer) for peer in sources if peer not in self._compared)
 
     def _finish(self) -> None:
         sources = self._sources()
         lost = self._orphans(sources)
         if partitions := len({partition for _, partition in lost}):
             self.given_up += partitions
-            self._site.hooks.on_problem(
+            self._context.hooks.on_problem(
                 f"no former owner of {partitions} of {PARTITIONS} partitions is reachable: data "
                 "that only those hosts have is missing until one of them returns"
             )
         inherited = self._pending
-        if self._site.hooks.has_kept_data(self._site.host_id):  # it has what the others miss
-            inherited -= self._inherited.get(self._site.host_id, NO_SHARDS)
+        if self._context.hooks.has_kept_data(self._context.host_id):  # it has what the others miss
+            inherited -= self._inherited.get(self._context.host_id, NO_SHARDS)
         orphans = {
             member: sources.get(member, NO_SHARDS) & lost
             | self._inherited.get(member, NO_SHARDS) & inherited
-            for member in sorted({*sources, *self._inherited} - {self._site.host_id})
+            for member in sorted({*sources, *self._inherited} - {self._context.host_id})
         }
         self._record_absent(dict.fromkeys(sorted(self._members), self._pending), orphans)
         self._pending = NO_SHARDS
         self._ready.clear()
         self._reported_epoch = self._epoch
-        self._site.hooks.on_ready(self._epoch)
+        self._context.hooks.on_ready(self._epoch)
 
     def statistics(self) -> dict[str, object]:
         return {

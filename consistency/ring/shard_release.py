@@ -34,8 +34,8 @@ class _Check:
 class ShardRelease:
     """Hands over and drops the strays of one host."""
 
-    def __init__(self, site: RingContext) -> None:
-        self._site = site
+    def __init__(self, context: RingContext) -> None:
+        self._context = context
         self._check_at = 0.0
         self._checks: dict[Stray, _Check] = {}
         self._queue: deque[Stray] = deque()
@@ -50,9 +50,9 @@ class ShardRelease:
 
     def on_ring(self, placement: Placement) -> None:
         """Adopt a newer ring, which invalidates all earlier confirmations."""
-        keeps = self._site.host_id not in placement.ring.hosts
-        delay_s = 0.0 if keeps else self._site.config.drop_after_s
-        self._check_at = self._site.clock.monotonic() + delay_s
+        keeps = self._context.host_id not in placement.ring.hosts
+        delay_s = 0.0 if keeps else self._context.config.drop_after_s
+        self._check_at = self._context.clock.monotonic() + delay_s
         self._checks.clear()
         self._queue.clear()
         self._retry_at.clear()
@@ -98,34 +98,34 @@ class ShardRelease:
     def work(self) -> None:
         """Start the comparisons and drops that are due. Called at every tick."""
         placement = self._placement()
-        now = self._site.clock.monotonic()
+        now = self._context.clock.monotonic()
         if placement is None or now < self._check_at or self._owns_all(placement):
             return
-        self._site.data.settle()
+        self._context.data.settle()
         strays = self._strays(placement)
         if not strays:
-            self._check_at = now + self._site.config.drop_after_s
+            self._check_at = now + self._context.config.drop_after_s
         self._checks = {s: check for s, check in self._checks.items() if s in strays}
         if not self._running:
             self._check_some(placement, strays)
-        if self._site.host_id in placement.ring.hosts and not self._dropping:
+        if self._context.host_id in placement.ring.hosts and not self._dropping:
             self._queue.extend(s for s in strays if self._is_shown(placement, s))
             self._drop_next()
 
     def _placement(self) -> Placement | None:
         """Return the placement if the ring is stable and not empty."""
-        placement = self._site.placement
+        placement = self._context.placement
         if placement is None or placement.ring.before is not None or not placement.ring.hosts:
             return None
         return placement
 
     def _owns_all(self, placement: Placement) -> bool:
         """Return whether this host owns every partition, as is usual in a small cluster."""
-        host, numbers = self._site.host_id, self._site.numbers_of_replicas()
+        host, numbers = self._context.host_id, self._context.numbers_of_replicas()
         return all(len(placement.owned(host, number)) == PARTITIONS for number in numbers)
 
     def _strays(self, placement: Placement) -> list[Stray]:
-        data, host = self._site.data, self._site.host_id
+        data, host = self._context.data, self._context.host_id
         found: list[Stray] = []
         for store, replicas in data.stores().items():
             owned = placement.owned(host, replicas)
@@ -136,11 +136,11 @@ class ShardRelease:
 
     def _owners(self, placement: Placement, stray: Stray) -> tuple[str, ...]:
         store, partition = stray
-        return placement.owners(partition, self._site.data.stores().get(store, 1))  # or deleted
+        return placement.owners(partition, self._context.data.stores().get(store, 1))  # or deleted
 
     def _digest(self, stray: Stray) -> int:
         store, partition = stray
-        return self._site.data.tree(store).level(PARTITION_LEVEL, partition, 1)[0]
+        return self._context.data.tree(store).level(PARTITION_LEVEL, partition, 1)[0]
 
     def _is_shown(self, placement: Placement, stray: Stray) -> bool:
         check = self._checks.get(stray)
@@ -159,7 +159,7 @@ class ShardRelease:
 
     def _check_some(self, placement: Placement, strays: list[Stray]) -> None:
         """Compare some strays of one store with one owner that has not confirmed them."""
-        now = self._site.clock.monotonic()
+        now = self._context.clock.monotonic()
         wanted: dict[tuple[str, str], set[int]] = {}
         for stray in strays:
             check = self._checks.get(stray)
@@ -168,11 +168,11 @@ class ShardRelease:
             has_it = check.by if self._given is None else self._given.get(stray, set()) | check.by
             for peer in self._owners(placement, stray):
                 retry_at = self._retry_at.get(peer, 0.0)
-                if peer in self._site.up and peer not in has_it and now >= retry_at:
+                if peer in self._context.up and peer not in has_it and now >= retry_at:
                     wanted.setdefault((peer, stray[0]), set()).add(stray[1])
         if wanted:
             (peer, store), partitions = min(wanted.items())
-            some = sorted(partitions)[: self._site.config.partitions_per_check_max]
+            some = sorted(partitions)[: self._context.config.partitions_per_check_max]
             self._check(peer, store, some)
 
     def _check(self, peer: str, store: str, partitions: list[int]) -> None:
@@ -181,12 +181,12 @@ class ShardRelease:
 
         def done(report: Report) -> None:
             self._running = False
-            self._site.on_report(report)
+            self._context.on_report(report)
             if not report.complete:
-                now = self._site.clock.monotonic()
-                self._retry_at[peer] = now + self._site.config.retry_s
+                now = self._context.clock.monotonic()
+                self._retry_at[peer] = now + self._context.config.retry_s
                 return
-            self._site.data.settle()
+            self._context.data.settle()
             for partition, check in before.items():
                 if given is not None and given is self._given:
                     given.setdefault((store, partition), set()).add(peer)
@@ -195,19 +195,19 @@ class ShardRelease:
                     check.by.add(peer)
             self.work()
 
-        self._running = self._site.exchange.start(peer, [store], partitions, done)
+        self._running = self._context.exchange.start(peer, [store], partitions, done)
 
     # --- dropping -------------------------------------------------------------------------------
 
     def _drop_next(self) -> None:
         placement = self._placement()
         self._dropping = False
-        while self._site.running and placement is not None and self._queue:
+        while self._context.running and placement is not None and self._queue:
             stray = self._queue.popleft()
-            self._site.data.settle()
-            if self._is_shown(placement, stray) and not self._site.data.in_use(*stray):
+            self._context.data.settle()
+            if self._is_shown(placement, stray) and not self._context.data.in_use(*stray):
                 self._dropping = True
-                self._site.data.forget(*stray, self._dropped)
+                self._context.data.forget(*stray, self._dropped)
                 self._continue_with(stray)
                 return
 
@@ -220,7 +220,7 @@ class ShardRelease:
             self.dropped += 1
 
     def _dropped(self) -> None:
-        self._site.scheduler.call_later(self._site.config.drop_pause_s, self._drop_next)
+        self._context.scheduler.call_later(self._context.config.drop_pause_s, self._drop_next)
 
     def statistics(self) -> dict[str, object]:
         return {

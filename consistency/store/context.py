@@ -86,7 +86,7 @@ class StoreContext(ReplicaHooks):
         kv = KV(group, NAMESPACE)
         self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))
         self.strong = StrongPlane(group, self._new_stamp, self.catalog.check_write)
-        self.hidden = ShadowedValues(self)
+        self.shadowed = ShadowedValues(self)
         self.backlog = StoreBacklog()
         # Each wait follows an update, for which the writer has checked the caller's loop.
         self.durable = DurableQueue(context.make_future, group.deadlines)
@@ -95,7 +95,7 @@ class StoreContext(ReplicaHooks):
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.
         """
-        self.silence = OwnerTimeouts(
+        self.timeouts = OwnerTimeouts(
             group, context.rtt_s, self.notification.notify, self._disk_has_stalled
         )
         self._disk_line = asyncio.Lock()
@@ -111,7 +111,7 @@ class StoreContext(ReplicaHooks):
             now=group.clock.monotonic,
             stable=self.stable,
         )
-        self.losses = LostKeys(group)
+        self.lost_keys = LostKeys(group)
         self.placement: Placement | None = None
         self.epoch = 0
         """The epoch of the ring that this host uses, or 0 if it knows no ring yet."""
@@ -143,7 +143,7 @@ class StoreContext(ReplicaHooks):
     def attach(self, replica: StoreReplica) -> None:
         self._replica = replica
         replica.merger.pinned = self._pinned
-        replica.writer.is_hidden = self.hidden.before_write
+        replica.writer.is_hidden = self.shadowed.before_write
         replica.writer.space = self.group.space
         replica.writer.check_caller = self.group.own_loop.check
         self.placement, self.epoch = replica.placement, replica.key_owners.epoch
@@ -179,7 +179,7 @@ class StoreContext(ReplicaHooks):
         if ring is None or ring.before is not None:
             return {}
         hosts = {*ring.hosts, *replica.others()}
-        return replica.knowledge.stable(self.host_id, hosts, ring.epoch)
+        return replica.progress.stable(self.host_id, hosts, ring.epoch)
 
     # --- deadlines, tasks and shutdown ------------------------------------------------------------
 
@@ -309,14 +309,14 @@ class StoreContext(ReplicaHooks):
         Hosts that have failed recently follow the others. Hosts with a stalled disk are next, and
         silent hosts come last.
         """
-        context, stalled, failed = self.context, self.silence.stalled, self.silence.has_failed
+        context, stalled, failed = self.context, self.timeouts.stalled, self.timeouts.has_failed
         reached = [h for h in hosts if h != self.host_id and context.is_up(h)]
-        silent = [host for host in reached if self.silence.is_silent(host)]
+        silent = [host for host in reached if self.timeouts.is_silent(host)]
         for host in silent:
-            self.silence.ping(host)  # no call goes there, so only a ping notices its return
+            self.timeouts.ping(host)  # no call goes there, so only a ping notices its return
         for host in reached:
             if host in stalled:
-                self.silence.refresh(host)
+                self.timeouts.refresh(host)
         by_distance = sorted(reached, key=lambda h: (context.rtt_s(h) or 0.0, h))
         return sorted(by_distance, key=lambda h: (h != first, h in silent, h in stalled, failed(h)))
 
@@ -346,7 +346,7 @@ class StoreContext(ReplicaHooks):
         if self.watcher is not None:
             self.watcher.on_changed(store, key)
         if self.strong.has_any(store) and self._replica is not None:
-            self.hidden.on_changed(store, key)
+            self.shadowed.on_changed(store, key)
         listeners = self._listeners.get(store)
         if listeners:
             for listener in listeners.of(key):

@@ -34,16 +34,16 @@ class Keyring:
     now: Callable[[], float]
 
     def __post_init__(self) -> None:
-        self._mint = (
+        self._signer = (
             None if self.secret is None else TokenSigner(self.cluster, key_of_secret(self.secret))
         )
 
     def is_ready(self) -> bool:
-        if self._mint is None:
+        if self._signer is None:
             key = self.peek()
             if isinstance(key, bytes) and len(key) == KEY_BYTES:
-                self._mint = TokenSigner(self.cluster, key)
-        return self._mint is not None
+                self._signer = TokenSigner(self.cluster, key)
+        return self._signer is not None
 
     async def ready(self, timeout: float | None = None) -> None:
         """Fetch or create the key within `timeout` seconds. Raises `Unavailable`."""
@@ -57,7 +57,7 @@ class Keyring:
             left_s = None if timeout is None else max(0.001, timeout - (self.now() - began))
             key = await self.kv.get(KEY_NAME, timeout=left_s)
         if isinstance(key, bytes) and len(key) == KEY_BYTES:
-            self._mint = TokenSigner(self.cluster, key)
+            self._signer = TokenSigner(self.cluster, key)
 
     def token(self, past: Past) -> bytes:
         return self._ready_mint().make(past)
@@ -66,12 +66,12 @@ class Keyring:
         return self._ready_mint().read(token)
 
     def _ready_mint(self) -> TokenSigner:
-        if not self.is_ready() or self._mint is None:
+        if not self.is_ready() or self._signer is None:
             raise Unavailable(
                 "this host has not fetched the cluster's session key yet: use `async with "
                 "host.session()`"
             )
-        return self._mint
+        return self._signer
 
     def prune(self, past: Past) -> Past:
         """Return `past` without the updates that every owner has on disk."""

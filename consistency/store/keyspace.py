@@ -169,17 +169,17 @@ class Keyspace:
         check_key(key)
         replica = self.plane.replica
         state = replica.read(self.name, key)
-        if state is None and replica.unread.rows:
-            replica.unread.check(self.name, key)
+        if state is None and replica.quarantine.rows:
+            replica.quarantine.check(self.name, key)
         record = self.record(key)
         if record.version and isinstance(state, CrdtState):
-            self.plane.hidden.hides(self.name, key, state)  # reports it
+            self.plane.shadowed.hides(self.name, key, state)  # reports it
         return view_of(state, record, self.merger, self.among)
 
     def crdt(self, key: str) -> CrdtState | None:
         """Return the key's CRDT on this host, unless a strong record hides it."""
         state = self.plane.replica.read(self.name, check_key(key))
-        if isinstance(state, CrdtState) and not self.plane.hidden.hides(self.name, key, state):
+        if isinstance(state, CrdtState) and not self.plane.shadowed.hides(self.name, key, state):
             return state
         return None
 

@@ -38,12 +38,12 @@ async def first_answer(
         except QuorateError as error:
             return error
 
-    silence, waiting = plane.silence, list(peers)
+    timeouts, waiting = plane.timeouts, list(peers)
     asked: dict[asyncio.Task[T | QuorateError], str] = {}
     last: Unavailable = NotCommitted("no owner is reachable")
     try:
         while waiting or asked:
-            while waiting and all(map(silence.is_silent, asked.values())):
+            while waiting and all(map(timeouts.is_silent, asked.values())):
                 peer = waiting.pop(0)
                 asked[plane.spawn(attempt(peer), f"read from {peer}")] = peer
             done, _ = await asyncio.wait(
@@ -62,7 +62,7 @@ async def first_answer(
             if not done:
                 # The others are pinged too, so that several silent owners cost only one wait.
                 for peer in (*asked.values(), *waiting):
-                    silence.ping(peer)
+                    timeouts.ping(peer)
     finally:
         for task in asked:
             task.cancel()
@@ -86,24 +86,26 @@ async def answering_owner(
     Raises:
         NotCommitted: None had answered by the deadline.
     """
-    silence, clock = plane.silence, plane.clock
+    timeouts, clock = plane.timeouts, plane.clock
     late_at = clock.monotonic() + CHECK_EVERY_S
     while peers := plane.nearest(owners):
         late = clock.monotonic() >= late_at
         # An owner behind a busy link is a better choice than one with a stalled disk.
-        preferred = [peer for peer in peers if peer not in silence.stalled]
-        if all(silence.is_silent(peer, ALL_SILENT_S) for peer in preferred):
+        preferred = [peer for peer in peers if peer not in timeouts.stalled]
+        if all(timeouts.is_silent(peer, ALL_SILENT_S) for peer in preferred):
             preferred = peers
         # An update cannot be taken back, so a reliable owner is worth the wait for its ping.
         reliable = [
-            peer for peer in preferred if not (silence.has_failed(peer) or silence.is_silent(peer))
+            peer
+            for peer in preferred
+            if not (timeouts.has_failed(peer) or timeouts.is_silent(peer))
         ]
         preferred = reliable or preferred
         for peer in preferred if late else preferred[:1]:
             # If not even a ping can be sent, the update fails in the same way, with the reason.
-            if silence.is_answering(peer) or not silence.ping(peer):
+            if timeouts.is_answering(peer) or not timeouts.ping(peer):
                 return peer
-        if not needed and all(silence.is_silent(peer, ALL_SILENT_S) for peer in peers):
+        if not needed and all(timeouts.is_silent(peer, ALL_SILENT_S) for peer in peers):
             return None
         if not plane.left(until):
             raise NotCommitted(

@@ -109,7 +109,7 @@ class Reads:
         if type(state) is not RegisterState or state.lsn > plane.replica.synced_lsn:
             return None
         entries = state.entries
-        if len(entries) != 1 or not session.is_read or plane.losses.unknown_to(session.past):
+        if len(entries) != 1 or not session.is_read or plane.lost_keys.unknown_to(session.past):
             return None
         if not session.is_known_covered(plane):
             past = session.past

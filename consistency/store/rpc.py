@@ -167,13 +167,13 @@ class StoreRpc:
         except LimitExceeded:  # the request was not sent
             answer = await self._ask_long(peer, method, args, timeout_s)
         except OverloadTimeout:
-            self._plane.silence.on_answer(peer)
+            self._plane.timeouts.on_answer(peer)
             raise
         except Unsupported as error:
             raise NotCommitted(
                 f"host {peer!r} has not opened its stores yet; its disk may be full"
             ) from error
-        self._plane.silence.on_answer(peer)
+        self._plane.timeouts.on_answer(peer)
         if isinstance(answer, list):
             parts = cast("list[Any]", answer)
             if len(parts) == 3 and parts[0] is True:
@@ -240,7 +240,7 @@ class StoreRpc:
             left_s = plane.left(wanted.until)
             if wanted.wait_for > 1 and (refusal := plane.backlog.refusal_of(peer, left_s, now)):
                 continue
-            plane.silence.on_update(peer)
+            plane.timeouts.on_update(peer)
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:
                 options.append(wanted.request_id)

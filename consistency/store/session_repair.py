@@ -41,7 +41,7 @@ async def heads_of(plane: StoreContext, hosts: Sequence[str], until: float) -> V
 
 def needs_check(plane: StoreContext, session: Session) -> bool:
     """Return whether `check_session` has anything to do; cheap enough for every call."""
-    if not session.is_read or plane.losses.unknown_to(session.past) is not None:
+    if not session.is_read or plane.lost_keys.unknown_to(session.past) is not None:
         return True
     return bool(_may_be_lost(plane, session))
 
@@ -65,14 +65,14 @@ def refuse_after_loss(plane: StoreContext, session: Session) -> None:
     Raises:
         SessionLost: The session began before such a loss. It is usable again.
     """
-    if (loss := plane.losses.unknown_to(session.past)) is not None:
+    if (loss := plane.lost_keys.unknown_to(session.past)) is not None:
         raise _session_lost(plane, session, "may have used keys that were lost with", loss.hosts)
 
 
 def _session_lost(
     plane: StoreContext, session: Session, what: str, hosts: Iterable[str]
 ) -> SessionLost:
-    if (loss := plane.losses.latest) is not None:
+    if (loss := plane.lost_keys.latest) is not None:
         session.saw({}, loss.log_index)
     names = ", ".join(sorted(hosts))
     error = SessionLost(
@@ -88,7 +88,7 @@ def _session_lost(
 def _may_be_lost(plane: StoreContext, session: Session) -> list[int]:
     """Return the actors whose updates the session waits for and that no member claims."""
     replica = plane.replica
-    seen, reports = replica.knowledge.seen, replica.knowledge.reports
+    seen, reports = replica.progress.seen, replica.progress.reports
     return [
         actor
         for actor, seq in session.vector.items()
@@ -111,15 +111,15 @@ async def _drop_lost_writes(plane: StoreContext, session: Session, until: float)
     surviving = await heads_of(plane, _others(plane), until)
     if surviving is None:
         return
-    knowledge = plane.replica.knowledge
-    surviving = joined(surviving, knowledge.seen)
-    for host in knowledge.reports.keys() & _others(plane):
-        surviving = joined(surviving, knowledge.reports[host].vector)
+    progress = plane.replica.progress
+    surviving = joined(surviving, progress.seen)
+    for host in progress.reports.keys() & _others(plane):
+        surviving = joined(surviving, progress.reports[host].vector)
     lost = [a for a, seq in wanted.items() if surviving.get(a, 0) < seq == session.vector.get(a)]
     if not lost:
         return
     session.rewind({actor: surviving.get(actor, 0) for actor in lost})
-    hosts = {knowledge.actors.get(actor, "unknown") for actor in lost}
+    hosts = {progress.actors.get(actor, "unknown") for actor in lost}
     raise _session_lost(plane, session, "wrote or read updates that were lost with", hosts)
 
 

@@ -73,7 +73,7 @@ class ShadowedValues:
             self.hides(store, key, state)
         elif isinstance(state, RegisterState) and not store.startswith(TOGETHER):
             # Agent state is skipped: its single writer had seen whatever it overwrote.
-            seen = plane.replica.knowledge.seen
+            seen = plane.replica.progress.seen
             late = [
                 entry
                 for entry in state.entries

@@ -386,7 +386,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             check_key(key)
             if not self._plane.strong.has_any(self._core.name):
                 state = self._replica.read(self._core.name, key)
-                if state is None and not self._replica.unread.rows:
+                if state is None and not self._replica.quarantine.rows:
                     return default
                 if isinstance(state, RegisterState) and len(state.entries) == 1:
                     value = state.entries[0].value

@@ -237,7 +237,7 @@ class HostStores:
 
     def session(self, token: bytes | None = None) -> Session:
         session = Session(self.plane.keyring, token)
-        if token is None and (loss := self.plane.losses.latest) is not None:
+        if token is None and (loss := self.plane.lost_keys.latest) is not None:
             session.saw({}, loss.log_index)  # it began after the loss
         return session
 

@@ -170,7 +170,7 @@ class StrongWrites:
     ) -> None:
         if ignored is not None and ignored.stamp <= write.stamp:  # a repeated request hides nothing
             written = StrongRecord(write.stamp, value, write.version)
-            self._plane.hidden.report_ignored(self._core.name, key, ignored, written)
+            self._plane.shadowed.report_ignored(self._core.name, key, ignored, written)
 
     def _refuse_siblings(self, key: str, view: View, done: str) -> None:
         if view.conflict:

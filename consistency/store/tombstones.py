@@ -70,7 +70,7 @@ class TombstoneCollector:
         heads, ring = await heads_of(plane, others, until), replica.ring
         if heads is None or ring is None or ring.before is not None:
             return False
-        for report in map(replica.knowledge.reports.get, others):
+        for report in map(replica.progress.reports.get, others):
             if report is None or report.epoch != ring.epoch:
                 return False
             heads = joined(heads, report.vector)  # adds the updates of removed members
@@ -104,7 +104,7 @@ class TombstoneCollector:
         shard = replica.partition_of(store, key), held.definition.replicas
         if plane.homes(*shard)[0] != plane.host_id or not replica.merger.is_complete(held, key):
             return False
-        return not plane.unheard(*shard) and (store, key) not in replica.unread.rows
+        return not plane.unheard(*shard) and (store, key) not in replica.quarantine.rows
 
     def _delete_if_hidden(self, store: str, tombstone: KvRecord, state: KeyState) -> None:
         is_hidden = state.stamp <= read_stamped(tombstone.value)[0]

@@ -63,11 +63,11 @@ async def wait_for_actor(plane: StoreContext, until: float) -> None:
     Raises:
         Stopped: The host stopped during the wait.
     """
-    vouching = plane.replica.vouching
-    if vouching.pending:
+    actor_selector = plane.replica.actor_selector
+    if actor_selector.pending:
         share_ends = plane.clock.monotonic() + plane.left(until) * WAIT_SHARE_RATIO
         await plane.notification.until(
-            lambda: not vouching.pending, min(vouching.wait_until, share_ends)
+            lambda: not actor_selector.pending, min(actor_selector.wait_until, share_ends)
         )
         plane.check()
 
@@ -419,7 +419,7 @@ class Writes:
         core, plane = self._core, self._plane
         if plane.replica.writer.is_behind:  # not later: `update` must read and write in one step
             await plane.wait_for_disk(until)
-        if plane.replica.vouching.pending:
+        if plane.replica.actor_selector.pending:
             await wait_for_actor(plane, until)
         if not core.covers(past) and not await plane.notification.until(
             lambda: core.covers(past), until

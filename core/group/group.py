@@ -152,7 +152,7 @@ class Group:
             run_id=self.rng.getrandbits(ID_BITS),
         )
         self.requests.is_old = lambda peer: self.versions.release_of(peer) in (None, OLD_RELEASE)
-        self.elsewhere = RemoteResults(
+        self.remote_results = RemoteResults(
             self.requests,
             self._submit,
             self.submitter.on_applied,
@@ -260,13 +260,13 @@ class Group:
     async def wait_granted(
         self, place: wait_queue.ClaimId, lease: wait_queue.ClaimLease | None
     ) -> int | None:
-        """See `lines.wait_granted`."""
+        """See `wait_queue.wait_granted`."""
         return await wait_queue.wait_granted(self, place, lease)
 
     async def wait_elected(
         self, name: str, seen: tuple[int, bytes] | None
     ) -> ElectionRecord | None:
-        """See `lines.wait_elected`."""
+        """See `wait_queue.wait_elected`."""
         return await wait_queue.wait_elected(self, name, seen)
 
     async def sync_time(self, timeout: float | None) -> None:
@@ -321,7 +321,7 @@ class Group:
     def submit(self, batch: bytes, on_refused: Callable[[Any], None]) -> None:
         leader = self.leader
         if leader is not None and not self.leads and self.storage_full():
-            self.elsewhere.send(leader, batch, on_refused)
+            self.remote_results.send(leader, batch, on_refused)
         else:
             self._submit(batch, on_refused)
 
@@ -374,8 +374,8 @@ class Group:
     def on_applied(self, index: int, term: int, applied: list[tuple[int, int, Any]]) -> None:
         if applied:
             self.submitter.on_applied(index, term, applied)
-            if self.elsewhere.waiting:
-                self.elsewhere.on_applied(index, term, applied)
+            if self.remote_results.waiting:
+                self.remote_results.on_applied(index, term, applied)
             if self.subscriptions.waiting or self.subscriptions.tracked:
                 machine = self.machine
                 self.subscriptions.on_events(machine.entry_events, machine.revision)

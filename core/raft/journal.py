@@ -61,7 +61,7 @@ class Journal(PySyncObjJournal):
         """Called with each entry's command before the entry is staged."""
         self._engine = engine
         self._cache = EntryCache(cache_bytes_max)
-        self._staging = JournalBuffer()
+        self._buffer = JournalBuffer()
         self._flight: PendingFlush | None = None
         self.flushing = False
         self.poll = engine.poll
@@ -167,14 +167,14 @@ class Journal(PySyncObjJournal):
         if self.on_add is not None:
             self.on_add(command)
         head = HEAD.pack(term, previous, self._stored_commit())
-        self._staging.change("log", KEY.pack(idx), head + command)
+        self._buffer.change("log", KEY.pack(idx), head + command)
         if term != previous or not self._terms:
-            self._staging.change("terms", KEY.pack(idx), KEY.pack(term))
+            self._buffer.change("terms", KEY.pack(idx), KEY.pack(term))
             self._term_starts.append(idx)
             self._terms.append(term)
         configuration = None if command[0] == REGULAR else configuration_of(command)
         if configuration is not None:
-            self._staging.change("config", KEY.pack(idx), codec.dumps(configuration.to_wire()))
+            self._buffer.change("config", KEY.pack(idx), codec.dumps(configuration.to_wire()))
             self._configurations[idx] = configuration
         self._cache.add((command, idx, term))
         self.bytes_since_base += len(head) + len(command)
@@ -234,7 +234,7 @@ class Journal(PySyncObjJournal):
             return
         self._cache.cut(index, self.last_index)
         for table in ("log", "terms", "config"):
-            self._staging.change(table, KEY.pack(index), None, kind="cut")
+            self._buffer.change(table, KEY.pack(index), None, kind="cut")
         keep = bisect_right(self._term_starts, index - 1)
         del self._term_starts[keep:], self._terms[keep:]
         self._configurations = {at: c for at, c in self._configurations.items() if at < index}
@@ -271,7 +271,7 @@ class Journal(PySyncObjJournal):
             self._configurations = {i: c for i, c in self._configurations.items() if i >= at}
             self._configurations[at] = configuration
         base = self._become_base(index, term, self.generation)
-        self._staging.drop(("put", "meta", b"base", base), *drops)
+        self._buffer.drop(("put", "meta", b"base", base), *drops)
 
     def reset_to(
         self, index: int, term: int, configuration: Configuration, generation: str
@@ -288,9 +288,9 @@ class Journal(PySyncObjJournal):
         self._cache.restart(index + 1)
         self._term_starts, self._terms = [], []
         for table in ("log", "terms", "config"):
-            self._staging.change(table, b"", None, kind="cut")
+            self._buffer.change(table, b"", None, kind="cut")
         self._configurations = {index: configuration}
-        self._staging.change("config", KEY.pack(index), codec.dumps(configuration.to_wire()))
+        self._buffer.change("config", KEY.pack(index), codec.dumps(configuration.to_wire()))
         self.last_index = index
         self.bytes_since_base = 0
         self.durable_last = 0
@@ -303,7 +303,7 @@ class Journal(PySyncObjJournal):
         """Record why this folder may have lost data, or with "" that it has caught up."""
         if why != self.doubt:
             self.doubt = why
-            self._staging.change("meta", b"doubt", codec.dumps(why))
+            self._buffer.change("meta", b"doubt", codec.dumps(why))
             self.term_seq = self.staged_seq
 
     def touch(self) -> None:
@@ -315,18 +315,18 @@ class Journal(PySyncObjJournal):
         if self._configurations or self.base_index != BASE_INDEX:
             raise InvariantBroken("a log that has a configuration cannot be bootstrapped again")
         self._configurations[BASE_INDEX] = configuration
-        self._staging.change("config", KEY.pack(BASE_INDEX), codec.dumps(configuration.to_wire()))
+        self._buffer.change("config", KEY.pack(BASE_INDEX), codec.dumps(configuration.to_wire()))
 
     # --- persisting ------------------------------------------------------------------------------
 
     @property
     def dirty(self) -> bool:
-        return bool(self._staging.changes or self._staging.drops)
+        return bool(self._buffer.changes or self._buffer.drops)
 
     @property
     def staged_seq(self) -> int:
         """The number of the newest change; it is on the disk once `durable_seq` has reached it."""
-        return self._staging.seq
+        return self._buffer.seq
 
     def flush(self, done: Callable[[Exception | None], None]) -> bool:
         """Start writing all staged changes in one transaction. Return False if storage is busy.
@@ -339,7 +339,7 @@ class Journal(PySyncObjJournal):
         writer = self._engine.writer()
         if writer is None:
             return False
-        self._flight = self._staging.take(self.last_index, (self.durable_seq, self.durable_last))
+        self._flight = self._buffer.take(self.last_index, (self.durable_seq, self.durable_last))
         self.flushing = True
         self._flight.write(writer)
         self._engine.commit(partial(self._flushed, done))
@@ -348,7 +348,7 @@ class Journal(PySyncObjJournal):
     def _flushed(self, done: Callable[[Exception | None], None], error: Exception | None) -> None:
         flight, self._flight, self.flushing = self._flight, None, False
         assert flight is not None
-        if self._staging.ended(flight, error) and self.flush(done):
+        if self._buffer.ended(flight, error) and self.flush(done):
             return
         if error is None:
             self.durable_seq = flight.seq
@@ -360,7 +360,7 @@ class Journal(PySyncObjJournal):
 
     def _stage_hard(self) -> None:
         hard = codec.dumps([self._term, self._vote, self._stored_commit()])
-        self._staging.change("meta", b"hard", hard)
+        self._buffer.change("meta", b"hard", hard)
 
     def _stored_commit(self) -> int:
         return min(self._commit, self.durable_last)
@@ -371,13 +371,13 @@ class Journal(PySyncObjJournal):
         return codec.dumps([index, term, generation])
 
     def _install_at(self, index: int, term: int, generation: str) -> None:
-        self._staging.change("meta", b"base", self._become_base(index, term, generation))
+        self._buffer.change("meta", b"base", self._become_base(index, term, generation))
         self._stage_hard()
         self._install_seq = self.staged_seq
 
     def _measure(self) -> None:
         """Recompute the size of the log, including staged entries."""
-        self.bytes_since_base = self._engine.size_bytes("log") + self._staging.bytes_for("log")
+        self.bytes_since_base = self._engine.size_bytes("log") + self._buffer.bytes_for("log")
 
     def _recover(self, mark: str) -> None:
         recovered = recover(self._engine)
@@ -392,7 +392,7 @@ class Journal(PySyncObjJournal):
             self.truncate_from(recovered.chained_to + 1)
         self._term = max(self._term, self.last_term)
         if mark and mark != recovered.mark:
-            self._staging.change("meta", b"mark", codec.dumps(mark))
+            self._buffer.change("meta", b"mark", codec.dumps(mark))
             if recovered.mark:
                 self.set_doubt("this data folder is a copy, and may be older than what it replaced")
         self._measure()
@@ -404,5 +404,5 @@ class Journal(PySyncObjJournal):
             "durable_index": self.durable_last,
             "cache_bytes": self._cache.size_bytes,
             "log_bytes": self.bytes_since_base,
-            "staged_ops": len(self._staging),
+            "staged_ops": len(self._buffer),
         }

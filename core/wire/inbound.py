@@ -55,7 +55,9 @@ class Peer:
 
     def heard_at_s(self) -> float | None:
         """When the last byte of the peer came, in monotonic seconds."""
-        return self.inbound.heard_at_s if self.inbound is not None else self.link.reach.heard_at_s
+        return (
+            self.inbound.heard_at_s if self.inbound is not None else self.link.liveness.heard_at_s
+        )
 
     def retire(self, inbound: Inbound) -> None:
         """Add the counters of a closed or replaced connection to the totals."""
@@ -177,7 +179,7 @@ class InboundConnections:
             del self.heartbeat_threads[inbound.peer]
         state = self._peers.get(inbound.peer)
         if state is not None and state.inbound is inbound:
-            state.link.reach.heard_at_s = inbound.heard_at_s
+            state.link.liveness.heard_at_s = inbound.heard_at_s
             state.retire(inbound)
             state.inbound = None
 
@@ -191,7 +193,7 @@ class InboundConnections:
         """A round trip is complete."""
         state = self._peers.get(peer)
         if state is not None:
-            state.link.reach.on_pong(number, self._shared.clock.monotonic())
+            state.link.liveness.on_pong(number, self._shared.clock.monotonic())
 
     def deliver(self, peer: str, payload: bytes | bytearray) -> None:
         """Decode a message and pass it to `on_message`, or raise `ProtocolError`."""

@@ -58,7 +58,7 @@ class Link:
     on_problem: Callable[[str, str], object]
 
     def __post_init__(self) -> None:
-        self.reach = PeerLiveness()
+        self.liveness = PeerLiveness()
         self.problem = ""
         self.peer_boot = b""
         self.up = False
@@ -173,7 +173,7 @@ class Link:
         self._ticked_at_s = now_s
         if late:  # this host was stalled, so the peer's replies may be unread
             self._awake_since_s = now_s
-            self.reach.forget_pings()
+            self.liveness.forget_pings()
         if not self.up:
             return
         silence = self.silent_s(now_s)
@@ -184,10 +184,10 @@ class Link:
 
     def silent_s(self, now_s: float) -> float:
         """Return how long nothing was acknowledged, not counting a stall of this host."""
-        return self.reach.silent_s(max(self.up_since_s, self._awake_since_s), now_s)
+        return self.liveness.silent_s(max(self.up_since_s, self._awake_since_s), now_s)
 
     def _ping(self, now_s: float) -> None:
-        number = self.reach.ping(now_s)
+        number = self.liveness.ping(now_s)
         self.send_control(number_frame(Kind.PING, number))
 
     async def _run(self) -> None:
@@ -263,7 +263,7 @@ class Link:
         was_up, self.up, self._paused = self.up, False, False
         self.lanes.clear()
         self._pacer = Pacer(self.lanes)
-        self.reach.forget_pings()
+        self.liveness.forget_pings()
         if was_up:
             log.debug("link to %s is down", self.peer)
             self.on_down(self.peer)
@@ -271,7 +271,7 @@ class Link:
     def on_ack(self, number: int) -> None:
         """Record that the peer received a ping or a mark."""
         now_s = self.shared.clock.monotonic()
-        self.reach.on_ack(number, now_s)
+        self.liveness.on_ack(number, now_s)
         self._pacer.on_ack(number, now_s)
         if self.lanes.has_frames:
             self._plan_flush()
@@ -294,7 +294,7 @@ class Link:
     def statistics(self) -> dict[str, object]:
         """Queued bytes and dropped or refused messages per lane, connects, write buffer, the last
         round trip."""
-        lanes, connection, last_s = self.lanes, self._connection, self.reach.rtt_last_s
+        lanes, connection, last_s = self.lanes, self._connection, self.liveness.rtt_last_s
         return {
             "up": self.up,
             "connects": self.connects,

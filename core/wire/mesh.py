@@ -112,7 +112,7 @@ class Mesh:
         self._ticker = NO_TIMER
         self._closing: set[asyncio.Task[None]] = set()
         self._shared: MeshState | None = None
-        self._reception: InboundConnections | None = None
+        self._inbound: InboundConnections | None = None
         self._closed = False
 
     # --- lifecycle --------------------------------------------------------------------------------
@@ -139,13 +139,13 @@ class Mesh:
             if tls
             else None,
         )
-        reception = InboundConnections(shared, self._hooks, self._peers)
+        inbound = InboundConnections(shared, self._hooks, self._peers)
         if self._listen is not None:
             sock = await bind(loop, self._listen, tls=tls is not None)
             name = sock.getsockname()
             self._address = addresses.join(name[0], name[1])
-            self._listener = Listener(sock, shared, reception.make_inbound)
-        self._shared, self._reception = shared, reception
+            self._listener = Listener(sock, shared, inbound.make_inbound)
+        self._shared, self._inbound = shared, inbound
         peers, self._pending_peers = self._pending_peers, {}
         for peer, at in peers.items():
             self.add_peer(peer, at)
@@ -159,9 +159,9 @@ class Mesh:
         if listener is not None:
             await listener.close()
         peers = list(self._peers.values())
-        if self._reception is not None:
-            self._reception.closed = True
-            for other in (*self._reception.strangers, *self._reception.heartbeat_threads.values()):
+        if self._inbound is not None:
+            self._inbound.closed = True
+            for other in (*self._inbound.strangers, *self._inbound.heartbeat_threads.values()):
                 other.abort()
         self._peers.clear()
         self._links.clear()
@@ -190,7 +190,7 @@ class Mesh:
         _checked_address(peer, address)
         if peer == self.host_id or self._closed:
             return
-        if self._shared is None or self._reception is None:
+        if self._shared is None or self._inbound is None:
             self._pending_peers[peer] = address
             return
         state = self._peers.get(peer)
@@ -203,11 +203,11 @@ class Mesh:
             peer,
             self._shared,
             address=self._overrides.get(peer, address),
-            why_not=self._reception.why_not,
-            on_about=self._reception.on_about,
-            on_up=self._reception.on_link_up,
-            on_down=self._reception.on_link_down,
-            on_problem=self._reception.on_problem,
+            why_not=self._inbound.why_not,
+            on_about=self._inbound.on_about,
+            on_up=self._inbound.on_link_up,
+            on_down=self._inbound.on_link_down,
+            on_problem=self._inbound.on_problem,
         )
         self._peers[peer] = Peer(address, link)
         self._links[peer] = link
@@ -222,8 +222,8 @@ class Mesh:
             return
         if state.inbound is not None:
             state.inbound.close(Refusal(Code.REMOVED, "this host is no longer a peer here"))
-        if self._reception is not None and peer in self._reception.heartbeat_threads:
-            self._reception.heartbeat_threads[peer].abort()
+        if self._inbound is not None and peer in self._inbound.heartbeat_threads:
+            self._inbound.heartbeat_threads[peer].abort()
         was_up = link.up
         task = start_task(self._shared.loop, link.close())
         self._closing.add(task)
@@ -300,8 +300,8 @@ class Mesh:
         try:
             return checked(self._about())
         except Exception as error:
-            if self._reception is not None:
-                self._reception.on_broken("reading this host's metadata", error)
+            if self._inbound is not None:
+                self._inbound.on_broken("reading this host's metadata", error)
             return {}
 
     def queued_bytes(self, peer: str, lane: Lane) -> int:
@@ -332,12 +332,12 @@ class Mesh:
     def delay_s(self, peer: str) -> float:
         """The age of the oldest ping that `peer` has not acknowledged, or 0 if there is none."""
         link = self._links.get(peer)
-        return link.reach.delay_s(self._clock.monotonic()) if link is not None else 0.0
+        return link.liveness.delay_s(self._clock.monotonic()) if link is not None else 0.0
 
     def rtt(self, peer: str) -> float | None:
         """The smoothed round-trip time in seconds; None when unknown."""
         link = self._links.get(peer)
-        return link.reach.rtt_s if link is not None else None
+        return link.liveness.rtt_s if link is not None else None
 
     def reachability(self) -> dict[str, dict[str, object]]:
         """Return the connection state of each peer. An age is None if the event never happened.
@@ -354,9 +354,9 @@ class Mesh:
 
     def statistics(self) -> dict[str, object]:
         """Return the counters, the unauthenticated connection count and per-peer statistics."""
-        if self._reception is None or self._shared is None:
+        if self._inbound is None or self._shared is None:
             return {}
-        return report.statistics(self._peers, self._shared.counters, self._reception.strangers)
+        return report.statistics(self._peers, self._shared.counters, self._inbound.strangers)
 
     def certificates(self) -> dict[str, Any] | None:
         """Return `Certificates.status` for this host's TLS files, or None without TLS."""
@@ -364,7 +364,7 @@ class Mesh:
         return None if certificates is None else certificates.status()
 
     def _on_tick(self) -> None:
-        if self._shared is None or self._reception is None or self._closed:
+        if self._shared is None or self._inbound is None or self._closed:
             return
         if self._shared.certificates is not None:
             self._shared.certificates.on_tick()
@@ -372,7 +372,7 @@ class Mesh:
         for peer, state in list(self._peers.items()):
             if state.on_tick(now_s):
                 text = f"the outgoing and incoming connections of {peer!r} lead to different hosts"
-                self._reception.on_problem(peer, text)
+                self._inbound.on_problem(peer, text)
         self._ticker = self._shared.loop.call_later(self._limits.ping_interval_s, self._on_tick)
 
 

@@ -16,13 +16,13 @@ def reachability(peers: Mapping[str, Peer], now_s: float) -> dict[str, dict[str,
 
     result: dict[str, dict[str, object]] = {}
     for peer, state in peers.items():
-        reach = state.link.reach
+        liveness = state.link.liveness
         result[peer] = {
             "connected": state.link.up,
             "inbound": state.inbound is not None,
-            "rtt_ms": None if reach.rtt_s is None else round(reach.rtt_s * 1000, 3),
-            "rtt_age_s": age(reach.rtt_at_s),
-            "acknowledged_s": age(reach.acknowledged_at_s),
+            "rtt_ms": None if liveness.rtt_s is None else round(liveness.rtt_s * 1000, 3),
+            "rtt_age_s": age(liveness.rtt_at_s),
+            "acknowledged_s": age(liveness.acknowledged_at_s),
             "last_heard_s": age(state.heard_at_s()),
             "address": state.link.address,
             "problem": state.problem or state.link.problem,

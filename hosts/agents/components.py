@@ -1,7 +1,7 @@
 """Builds the agent components of a host, in layer order.
 
-Each component receives only its own dependencies. A dependency on a later component is passed as a
-callback.
+A component that needs many earlier components receives `AgentComponents` itself. A dependency on a
+later component is passed as a lambda, which looks that component up only when it is called.
 """
 
 from __future__ import annotations
@@ -59,8 +59,12 @@ from quorate.hosts.topics.topics import Topics
 class AgentComponents:
     """The agent components of one host.
 
-    `check_hosts()` reloads the host rows and notifies their listeners. `statistics()` returns the
-    counters of all components.
+    Args:
+        context: The dependencies that the host provides.
+        queues: The host's job service.
+        topics: The host's topics.
+        check_hosts: Reloads the host rows and notifies their listeners.
+        statistics: Returns the counters of all components.
     """
 
     def __init__(
@@ -73,7 +77,8 @@ class AgentComponents:
         statistics: Callable[[], dict[str, Any]],
     ) -> None:
         self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
-        self.classes.register(Keeper)  # before any listener, so that it does not trigger a join
+        # Registered before any listener, so that a built-in class does not start the host lease.
+        self.classes.register(Keeper)
         self.bindings = Bindings(context.group)
         self.hosts = AgentHosts(context.group, context.is_up)
         self.directory = Directory(context.group, self.hosts, self.classes, context.loop)
@@ -83,12 +88,12 @@ class AgentComponents:
         self._add_activations(context)
         self._add_messaging(context)
         self._add_background_work(context, queues, topics)
-        self._add_places(context, check_hosts)
+        self._add_placement(context, check_hosts)
         self.rpc = AgentRpc(
             context,
             self,
-            supervisor=self.supervisor,
-            goals=self.goals,
+            health_monitor=self.health_monitor,
+            latency_targets=self.latency_targets,
             is_moving=self.migration.is_moving,
             drainer=self.drain,
             check_hosts=check_hosts,
@@ -123,6 +128,7 @@ class AgentComponents:
         )
 
     def _add_activations(self, context: AgentContext) -> None:
+        """Build the table of active agents, and route its events to the later components."""
         self.activations = Activations(
             context,
             self.classes,
@@ -133,15 +139,16 @@ class AgentComponents:
             on_dead=self.dead_letters.add,
             reroute=lambda name, message: self.inbox.send_back(name, message),
             repair_of=lambda activation: self.restarts.repair_of(activation),
-            on_started=lambda activation: self.restarts.on_brought_up(activation),
-            on_broke=lambda activation, error: self.restarts.on_broke(activation, error),
-            on_corrupt=lambda activation, error: self.supervisor.on_error(activation, error),
+            on_started=lambda activation: self.restarts.on_started(activation),
+            on_failed=lambda activation, error: self.restarts.on_failed(activation, error),
+            on_corrupt=lambda activation, error: self.health_monitor.on_error(activation, error),
             on_rebound=lambda activation, record: self.migration.on_rebound(activation, record),
-            on_asked=lambda activation, message: self.terms.agree(activation, message),
+            on_asked=lambda activation, message: self.deadlines.agree(activation, message),
             stand_in=lambda record: self.minority.activation_for(record),
         )
 
     def _add_messaging(self, context: AgentContext) -> None:
+        """Build the components that send, receive and cancel calls."""
         self.outbox = Outbox(context, self.hosts.speaks)
         self.calls = Calls(
             context,
@@ -154,11 +161,11 @@ class AgentComponents:
             self,
             self.calls,
             is_moving=lambda name: self.migration.is_moving(name),
-            on_cancel=lambda parts: self.terms.on_cancel(parts),
+            on_cancel=lambda parts: self.deadlines.on_cancel(parts),
             on_read=lambda peer, id_, upto: self.streams.on_read(peer, id_, upto),
         )
         self.streams = Streams(context, self.outbox, self.hosts.speaks)
-        self.terms = CallDeadlines(context, self, self.streams, self.inbox.forwards)
+        self.deadlines = CallDeadlines(context, self, self.streams, self.inbox.forwards)
         self.deadlocks = DeadlockDetector(context, self)
         self.anonymous = AnonymousAgents(self.classes, self.activations, self.calls)
 
@@ -168,7 +175,7 @@ class AgentComponents:
             lease=lambda: self.lease.lease,
             valid=lambda: self.lease.valid() and not context.group.is_paused,
             placed_here=self.lease.covers,
-            bring_up=lambda name: self.activations.activation_for(name, 0),
+            activate=lambda name: self.activations.activation_for(name, 0),
         )
         self.timers = Timers(context)
         self.reminders = Reminders(context, this_host)
@@ -187,19 +194,21 @@ class AgentComponents:
             context,
             self.bindings,
             this_host,
-            let_go=self.activations.lose,
-            vouch=self.calls.on_left,
+            deactivate=self.activations.lose,
+            on_left=self.calls.on_left,
         )
-        self.backups = StateCopies(context)
-        self.goals = LatencyTargets(context, self.classes, topics.events.emit)
-        self.supervisor = HealthMonitor(context, self.activations.live, self.restarts, self.backups)
+        self.state_copies = StateCopies(context)
+        self.latency_targets = LatencyTargets(context, self.classes, topics.events.emit)
+        self.health_monitor = HealthMonitor(
+            context, self.activations.live, self.restarts, self.state_copies
+        )
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.local_runs.has]
         self.activations.when_gone += [
-            *(self.timers.on_gone, self.supervisor.on_gone, self.local_runs.on_gone)
+            *(self.timers.on_gone, self.health_monitor.on_gone, self.local_runs.on_gone)
         ]
 
-    def _add_places(self, context: AgentContext, check_hosts: Callable[[], None]) -> None:
+    def _add_placement(self, context: AgentContext, check_hosts: Callable[[], None]) -> None:
         """Build placement, migration and partition handling."""
         self.placement = Placement(
             context,
@@ -214,7 +223,7 @@ class AgentComponents:
             inbox=self.inbox,
             runs=self.local_runs,
             check_hosts=check_hosts,
-            vouch=self.calls.on_left,
+            on_left=self.calls.on_left,
             carry=self.streams.carry,
         )
         self.activations.gates.append(self.migration.check)
@@ -230,4 +239,4 @@ class AgentComponents:
 
     def _reports(self) -> list[Any]:
         """Collect the reports of failovers, partitions and restores."""
-        return [*self.states.reports(), *self.minority.kept, *self.backups.reports]
+        return [*self.states.reports(), *self.minority.kept, *self.state_copies.reports]

@@ -61,7 +61,7 @@ class AgentEngine:
         self.facade = self.parts.agents
         self.shutdown = AgentShutdown(context, parts=self.parts)
         self.live = self.parts.activations.live
-        self.tenancy = self.parts.lease
+        self.host_lease = self.parts.lease
         self._watchdog: Watchdog | None = None
         self._beat = NO_TIMER
         self._check_timer = NO_TIMER
@@ -97,7 +97,7 @@ class AgentEngine:
 
     def _on_class(self) -> None:
         """After a class was registered, join the hosts that run agents or publish the new class."""
-        self.parts.goals.on_class()
+        self.parts.latency_targets.on_class()
         lease = self.parts.lease
         if self._stopped:
             return
@@ -125,7 +125,7 @@ class AgentEngine:
             parts.calls.sweep()
             parts.inbox.sweep()
             parts.outbox.check_links()
-            parts.terms.sweep()
+            parts.deadlines.sweep()
             parts.streams.sweep()
             parts.reminders.on_beat()
             parts.durable_messages.on_beat()
@@ -141,8 +141,8 @@ class AgentEngine:
         parts.deadlocks.check(now)
         parts.placement.on_beat()
         parts.states.on_beat(now)
-        parts.supervisor.on_beat(now)
-        parts.goals.on_beat(now)
+        parts.health_monitor.on_beat(now)
+        parts.latency_targets.on_beat(now)
         self._check_hosts()
         self._beat = self._group.scheduler.call_later(BEAT_S, self._on_beat)
 
@@ -263,9 +263,9 @@ class AgentEngine:
             self.parts.outbox.far.discard(peer)
             self.parts.hosts.on_peer_down(peer)
             self.parts.calls.on_peer_down(peer)
-            self.parts.terms.on_peer_down(peer)
+            self.parts.deadlines.on_peer_down(peer)
         else:
-            self.parts.calls.finder.check_again()
+            self.parts.calls.router.check_again()
             self.parts.hosts.changed.notify()
         self.parts.placement.on_peer(peer, up=up)
 
@@ -376,7 +376,7 @@ class AgentEngine:
             "residents": parts.activations.statistics(),
             "pools": parts.activations.pools.statistics(),
             "calls": parts.calls.statistics(),
-            "methods": parts.goals.statistics(),
+            "methods": parts.latency_targets.statistics(),
             "incoming": parts.inbox.statistics(),
             "outbox": parts.outbox.statistics(),
             "dead_letters_total": parts.dead_letters.total,
@@ -391,10 +391,10 @@ class AgentEngine:
             "topics": self._topics.statistics(),
             "timers": parts.timers.statistics(),
             "kin": parts.ownership.statistics(),
-            "health": parts.supervisor.statistics(),
+            "health": parts.health_monitor.statistics(),
             "watchdog": {} if self._watchdog is None else self._watchdog.statistics(),
             **parts.restarts.statistics(),
             **parts.deadlocks.statistics(),
-            **parts.terms.statistics(),
+            **parts.deadlines.statistics(),
             "streams": parts.streams.statistics(),
         }

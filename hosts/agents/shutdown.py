@@ -55,8 +55,8 @@ class AgentShutdown:
         await self._wait_while(lambda: bool(tells.statistics()["unacknowledged"]), until)
         await self._finish_mailboxes(until)
         await self.parts.local_runs.interrupt(list(self._gate.running), "its host stopped")
-        await self._wait_while(self.parts.calls.finder.has_backlog, until)
-        if self.parts.calls.finder.has_backlog():
+        await self._wait_while(self.parts.calls.router.has_backlog, until)
+        if self.parts.calls.router.has_backlog():
             self.context.on_problem("the host stops with unsent messages, so tells may be lost")
 
     async def move(self, timeout_s: float) -> None:

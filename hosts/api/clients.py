@@ -55,7 +55,7 @@ async def list_clients(call: Call, request: PageRequest) -> dict[str, Any]:
     host, _, number = request.after.rpartition("/")
     if request.after and not re.fullmatch("[0-9]{1,18}", number):
         raise UsageError(f"after={request.after!r:.60}: expected the `after` of the previous page")
-    found, silent = await call.host.survey.presence.clients(
+    found, silent = await call.host.survey.clients.clients(
         (host, int(number or 0)), request.limit + 1, call.timeout / 2
     )
     fields = Client.__struct_fields__[1:]

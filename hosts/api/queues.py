@@ -577,9 +577,9 @@ async def take(call: Call, request: TakeJob) -> Taken:
     from quorate.hosts.queues.queue import hand_back_for_http, take_for_http
 
     queue = call.host.queue(request.name)
-    roster = call.host.survey.presence.over_http
+    registry = call.host.survey.clients.over_http
     try:
-        with roster.taking(queue.name, 0, wait=request.wait):
+        with registry.taking(queue.name, 0, wait=request.wait):
             async with asyncio.timeout(call.timeout):
                 job = await take_for_http(
                     queue, request.ttl, confirm=request.confirm, wait=request.wait

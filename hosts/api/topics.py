@@ -321,7 +321,7 @@ def _show_taken(body: Any, args: object) -> str:
 
 
 def _takes(call: Call) -> stateless_workers.StatelessWorkers:
-    return call.host.runtime.topics.takes
+    return call.host.runtime.topics.stateless
 
 
 @Operation(

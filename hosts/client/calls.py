@@ -128,15 +128,13 @@ class RemoteCalls:
         link = self._link = transport.link
         self._now = transport.clock.monotonic
         self.runs, self.interceptor = runs, proxy_interceptor
-        self._repeats = AskRetries(
+        self._retries = AskRetries(
             link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor, transport.release
         )
-        self.named = self._repeats.named
+        self.named = self._retries.named
         self._lines: dict[str, deque[_PendingTell]] = {}
         """The unacknowledged tells for each agent, in order."""
-        self._acknowledging = RedeliveryLoop(
-            self._now, lambda: link.closed, transport, link.timeout_s
-        )
+        self._redelivery = RedeliveryLoop(self._now, lambda: link.closed, transport, link.timeout_s)
         self._tell_bytes = self._unlogged_losses = 0
         self._telling: set[asyncio.Future[Any]] = set()
 
@@ -159,7 +157,7 @@ class RemoteCalls:
         options = options or {}
         call = target, method, args, kwargs, options
         if is_repeated(options):
-            return self._repeats.ask(target, method, args, kwargs, options)
+            return self._retries.ask(target, method, args, kwargs, options)
         timeout_s = options.get("timeout", self._link.timeout_s)
         # the agent's host may extend the timeout
         lasts = "timeout" not in options or GUARANTEED in options
@@ -276,7 +274,7 @@ class RemoteCalls:
                 error = await self._until_acknowledged(target, held, is_old=True)
             if error is not None:
                 text = f"tell {held.method} to agent {target!r} was dead-lettered"
-                self._acknowledging.transport.failures.failed("messages", text, error)
+                self._redelivery.transport.failures.failed("messages", text, error)
                 await self._keep_dead(target, held, error)
             line.popleft()
             self._release(len(held.body) + MESSAGE_BYTES)
@@ -293,7 +291,7 @@ class RemoteCalls:
             with tracing.resumed(held.carried, ""):
                 return self.ask(target, held.method, *decode_call(held.body), options)
 
-        return await self._acknowledging.deliver(send, target, held.options, held.retry, held.at)
+        return await self._redelivery.deliver(send, target, held.options, held.retry, held.at)
 
     async def _keep_dead(self, target: str, held: _PendingTell, error: QuorateError) -> None:
         """Hand the message to the cluster's list of dead letters."""
@@ -327,5 +325,5 @@ class RemoteCalls:
         while self._telling and self._tell_bytes < before_bytes:
             before_bytes = self._tell_bytes
             await asyncio.wait(self._telling, timeout=self._link.timeout_s)
-        self._repeats.stop()
-        await self._repeats.wait_stopped()
+        self._retries.stop()
+        await self._retries.wait_stopped()

@@ -42,7 +42,7 @@ OLD_TAKE_S: Final = 0.25
 OLD_TAKES_MAX: Final = 32
 """How many jobs are requested from such a host at once."""
 ANNOUNCE_S: Final = 20.0
-"""How often the host is told that `take()` is still in use. See `roster.KEPT_S`."""
+"""How often the host is told that `take()` is still in use. See `consumers.KEPT_S`."""
 ANNOUNCE_AGAIN_S: Final = 2.0
 
 
@@ -63,7 +63,7 @@ class RemoteJobs:
         self.workers = Workers(transport, self, suspects)
         self._announcing: asyncio.Task[None] | None = None
         self._is_outdated = asyncio.Event()
-        self.workers.roster.on_change = self._on_roster_changed
+        self.workers.consumers.on_change = self._on_roster_changed
         for name in ("retry", "cancel"):
             setattr(self, name, partial(link.change, f"jobs.{name}"))
         for name in ("page", "describe"):
@@ -84,14 +84,14 @@ class RemoteJobs:
 
     async def _announce(self) -> None:
         """Keep the host informed of this client's consumers. Jobs do not depend on it."""
-        roster = self.workers.roster
+        registry = self.workers.consumers
         while True:
             self._is_outdated.clear()
-            consumers = roster.consumers()
+            consumers = registry.consumers()
             again_s = ANNOUNCE_S if any(one.kind != "work" for one in consumers) else None
             try:
                 rows = list(map(tuple, consumers))
-                await self._link.read("jobs.announce", CALL_S, roster.process, rows)
+                await self._link.read("jobs.announce", CALL_S, registry.process, rows)
             except (Unavailable, Overloaded):
                 again_s = ANNOUNCE_AGAIN_S
             except QuorateError:  # a host of an earlier release, or a token that only reads

@@ -41,11 +41,11 @@ class HealthCollector:
         self._runtime = runtime
         self._status = status
         self._requests = runtime.group.requests
-        self._census = AgentCounts(runtime.group)
+        self._agent_counts = AgentCounts(runtime.group)
         parts = runtime.agents.parts
         self.stalled = BlockedWork(runtime.group, parts.hosts, parts.run_index)
-        self.presence = ClientRegistry(runtime)
-        self.queues = QueueActivity(runtime.group, runtime.queues, self.presence)
+        self.clients = ClientRegistry(runtime)
+        self.queues = QueueActivity(runtime.group, runtime.queues, self.clients)
         self._details = DetailCollector(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
         self._requests.handle(REPORT, self._on_asked)
@@ -54,11 +54,11 @@ class HealthCollector:
         )
 
     async def health(self, timeout_s: float) -> dict[str, Any]:
-        """Return the result of `verdict.evaluate` for a new survey. Raises `Stopped`."""
+        """Return the result of `diagnosis.evaluate` for a new survey. Raises `Stopped`."""
         return evaluate(await self.find(timeout_s, details=False))
 
     async def ok_to_stop(self, host: str, timeout_s: float) -> dict[str, Any]:
-        """Return the result of `stopping.ok_to_stop` for a new survey. Raises `Stopped`."""
+        """Return the result of `stop_check.ok_to_stop` for a new survey. Raises `Stopped`."""
         found = await self.find(timeout_s / 2, details=False)
         return await ok_to_stop(self._runtime, found, host, min(timeout_s / 2, COPIES_WAIT_S))
 
@@ -68,7 +68,7 @@ class HealthCollector:
         own = self._report(details)
         found = Findings(me, {me: own})
         if own["in_service"]:
-            found.agents = await self._census.take()
+            found.agents = await self._agent_counts.take()
             rows = self._runtime.agents.parts.hosts.rows.values()
             found.are_all_drained = bool(rows) and all(row.draining for row in rows)
             found.stalled = await self.stalled.find()

@@ -127,7 +127,7 @@ def waiting_lines(group: Group, stores: Stores, agents: AgentEngine) -> dict[str
         if stores.is_open
         else LineStatistics(),
         "mailboxes": parts.activations.mailboxes,
-        "turns": parts.activations.pace.statistics,
+        "turns": parts.activations.gate.statistics,
         "threads": parts.activations.pools.lines,
         "links": parts.outbox.links,
     }

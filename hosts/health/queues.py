@@ -19,17 +19,17 @@ LISTED_WORKERS_MAX: Final = 100
 class QueueActivity:
     """Describes the queues of the whole cluster, from one host's copy of the state."""
 
-    def __init__(self, group: Group, jobs: Jobs, presence: ClientRegistry) -> None:
-        self._group, self._jobs, self._presence = group, jobs, presence
+    def __init__(self, group: Group, jobs: Jobs, clients: ClientRegistry) -> None:
+        self._group, self._jobs, self._clients = group, jobs, clients
 
     async def one(self, name: str, timeout_s: float) -> Row:
         """Describe a queue. One that does not exist is empty, and has the default options."""
-        consumers, silent = await self._presence.consumers([name], timeout_s)
+        consumers, silent = await self._clients.consumers([name], timeout_s)
         return self._describe([name], consumers, silent)[0] | {"unanswered": silent}
 
     async def page(self, after: str, limit: int, timeout_s: float) -> tuple[list[Row], list[str]]:
         """Describe the queues that have jobs or consumers. Also return the silent hosts."""
-        consumers, silent = await self._presence.consumers(None, timeout_s)
+        consumers, silent = await self._clients.consumers(None, timeout_s)
         names = {*self._group.machine.jobs.queues(after, limit), *(c["queue"] for c in consumers)}
         # This is the order of the stored queues.
         following = (name for name in names if not after or f"{name}*" > f"{after}*")
@@ -48,7 +48,7 @@ class QueueActivity:
             await asyncio.sleep(0)
         if not names:
             return []
-        found = self._describe(names, *await self._presence.consumers(names, timeout_s))
+        found = self._describe(names, *await self._clients.consumers(names, timeout_s))
         return sorted((one for one in found if one["unserved"]), key=lambda one: -one["oldest_s"])
 
     def _running(self) -> defaultdict[str, Counter[tuple[int, int]]]:

@@ -159,7 +159,7 @@ def _agents(runtime: Runtime) -> dict[str, Any]:
     fullest = nlargest(BUSIEST_AGENTS, busy, key=lambda one: len(one.queue))
     turns = {one: -one.turn.started_at for one in busy if one.turn}
     longest = nlargest(BUSIEST_AGENTS, turns, key=turns.__getitem__)
-    methods = (row for row in parts.goals.statistics() if row["calls"])
+    methods = (row for row in parts.latency_targets.statistics() if row["calls"])
     return {
         "in_memory": len(parts.activations.live),
         "waiting": sum(len(one.queue) for one in busy),

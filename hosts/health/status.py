@@ -94,7 +94,7 @@ def statistics_of(runtime: Runtime) -> dict[str, Any]:
         "raft": {} if runtime.driver is None else runtime.driver.statistics(),
         "group": runtime.group.statistics(),
         "leases": runtime.leases.statistics(),
-        "lease_keeper": runtime.keeper.statistics(),
+        "lease_keeper": runtime.lease_keeper.statistics(),
         "claims": runtime.claims.statistics(),
         "digests": runtime.digests.statistics(),
         "wire": runtime.mesh.statistics(),

@@ -69,7 +69,7 @@ class Reporter:
         agents.tell_blocked = on_blocked
         agents.parts.lease.when_changed(self._on_agents_lease)
         agents.parts.lease.on_overrides = self._on_overrides
-        agents.parts.placement.replacer.on_failed_over = self._on_failed_over
+        agents.parts.placement.failover.on_failed_over = self._on_failed_over
 
     # --- the host ---------------------------------------------------------------------------------
 

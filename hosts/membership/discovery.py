@@ -27,7 +27,7 @@ async def discover(runtime: Runtime, name: str) -> None:
             if _misses_somebody(runtime):
                 found, problem = await _resolve_peers(runtime, resolver, name)
                 runtime.own_address.on_found(found.pop(runtime.host_id, None))
-                runtime.book.on_found(found)
+                runtime.peer_book.on_found(found)
                 runtime.bootstrap.on_found(runtime.own_address.founders() | found, problem)
                 await asyncio.sleep(pause_s)
                 pause_s = min(1.5 * pause_s, CHECK_MAX_S)

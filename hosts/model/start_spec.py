@@ -21,7 +21,7 @@ class Spec:
     """The class must have at least this version where the agent runs."""
     args: dict[str, Any] = field(default_factory=dict[str, Any])
     demand: dict[str, Any] = field(default_factory=dict[str, Any])
-    """Its placement requirements, in the format of `placement.demand`."""
+    """Its placement requirements, in the format of `placement.requirements`."""
     partition: str = ""
     """Overrides the partition policy of the class, unless empty."""
     place_until: float = 0.0

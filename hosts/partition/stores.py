@@ -128,7 +128,7 @@ class PartitionStores:
         stores = self._stores
         if not stores.is_open:
             return {}
-        report = stores.replica.knowledge.reports.get(peer)
+        report = stores.replica.progress.reports.get(peer)
         reported = {} if report is None else dict(report.vector)
         known = stores.replica.outgoing.peers.get(peer)
         if known is not None:

@@ -25,7 +25,7 @@ async def hold_jobs(queue: Queue[Any], fn: Handler, slots: int, ttl: float, cap:
 
 async def finish_taken(queue: Queue[Any], id_: str, token: int) -> None:
     """Finish a job on behalf of its holder. Raises `JobLost` if it was deleted or taken again."""
-    job = Job[Any](queue._home, {"id": id_, "data": b""}).taken_with(token)
+    job = Job[Any](queue._ref, {"id": id_, "data": b""}).taken_with(token)
     # `Job.done` would refuse an expired take, which the holder's own report could still finish.
     await job._settle("finish", encoded(None, "the result"), {})
 

@@ -133,10 +133,10 @@ class _Attempt:
 class Worker:
     """Starts one task for each slot, a pair of a stage's number and the stage."""
 
-    def __init__(self, home: QueueRef, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
-        self._home, self._limits, self._workers = home, limits, home.jobs.workers
+    def __init__(self, ref: QueueRef, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
+        self._ref, self._limits, self._workers = ref, limits, ref.jobs.workers
         self._loop = asyncio.get_running_loop()
-        self._failures = home.transport.failures
+        self._failures = ref.transport.failures
         self._last_errors: dict[tuple[str, int], Cause] = {}
         """The errors of last attempts by job ID and token, until their reports are confirmed."""
         self._is_stopping = False
@@ -177,7 +177,7 @@ class Worker:
             attempt.end()
 
     async def _serve(self, number: int, stage: Stage) -> None:
-        me, workers, queue = asyncio.current_task(), self._workers, self._home.name
+        me, workers, queue = asyncio.current_task(), self._workers, self._ref.name
         assert me is not None
         terms = workers.terms(number, self._limits.ttl_s)
         if self._limits.ttl_s <= OFFER_TTL_MAX_S:
@@ -192,7 +192,7 @@ class Worker:
                 taken = await workers.take(queue, terms, alone_s, capacity=capacity)
                 del self._idle[me]
                 assert taken is not None
-                job, place = _Job(self._home, taken[0]), taken[1]
+                job, place = _Job(self._ref, taken[0]), taken[1]
                 try:
                     if len(data := taken[0]["data"]) == REFERENCE_BYTES and is_reference(data):
                         verdict, threads = await self._do_large(job, stage, taken[0])
@@ -220,17 +220,17 @@ class Worker:
 
     async def _log_last_attempt(self, job: Job[Any], reported: asyncio.Future[None] | None) -> None:
         """Log a dead letter, unless the job was finished or cancelled before its report."""
-        home, is_dead = self._home, True
+        ref, is_dead = self._ref, True
         try:
             if reported is not None:
                 await asyncio.wait([reported])
-            view = await home.jobs.get(CLEAN_UP_S, home.name, job.id)
+            view = await ref.jobs.get(CLEAN_UP_S, ref.name, job.id)
             is_dead = view["status"] != "done"
         except QuorateError as error:
             is_dead = not isinstance(error, NotFound)
         finally:
             cause = self._last_errors.pop((job.id, job.token))
-            self._failures.job_failed(home.name, job.id, cause, is_dead=is_dead)
+            self._failures.job_failed(ref.name, job.id, cause, is_dead=is_dead)
 
     async def _report_alone(
         self,
@@ -241,13 +241,13 @@ class Worker:
     ) -> None:
         """Report an attempt without asking for a job, and wait for its remaining threads."""
         with suppress(JobLost):
-            await self._workers.report(self._home.name, job.id, job.token, verdict)
+            await self._workers.report(self._ref.name, job.id, job.token, verdict)
         if threads and not self._is_stopping:
             self._idle[me] = None
             log.warning(
                 "queue %r: the handler of job %r timed out or lost its job, but its thread "
                 "is still running; it counts against concurrency= until the thread ends",
-                *(self._home.name, job.id),
+                *(self._ref.name, job.id),
             )
             await asyncio.wait(threads)
 
@@ -257,29 +257,29 @@ class Worker:
         """Like `_do`, for a job whose value must be loaded first."""
         try:
             with self._renewing(job, stage):
-                view = await self._home.wait_for_value(view)
+                view = await self._ref.wait_for_value(view)
         except Collected as error:
             return self._decline(job, error), []
         if self._is_stopping:
             return ("release", None), []
-        return await self._do(_Job(self._home, view), stage, view)
+        return await self._do(_Job(self._ref, view), stage, view)
 
     async def _upload(self, job: Job[Any], stage: Stage, result: bytes) -> Verdict:
         """Upload a large result, and return the report that refers to it."""
-        home = self._home
+        ref = self._ref
 
         async def attempt() -> Verdict:
             try:
-                return "finish", await home.transport.large.upload(result)
+                return "finish", await ref.transport.large.upload(result)
             except StorageFull:
                 if self._workers.is_taking():
                     raise
                 return "release", 0  # an expiry after the shutdown would use an attempt
 
-        what = f"the upload of a result of queue {home.name!r}"
+        what = f"the upload of a result of queue {ref.name!r}"
         try:
             with self._renewing(job, stage):
-                return await with_retries(home.transport.error_log, what, attempt)
+                return await with_retries(ref.transport.error_log, what, attempt)
         except UsageError as error:
             self._last_errors[job.id, job.token] = error
             return "give up", _text(error)
@@ -324,9 +324,7 @@ class Worker:
                 verdict = _interrupted(job, stage, work)
                 if verdict[0] == "finish" and len(verdict[1]) > VALUE_BYTES_MAX:
                     verdict = "release", 0  # no time to upload it
-                await self._home.jobs.settle(
-                    CLEAN_UP_S, self._home.name, job.id, job.token, verdict
-                )
+                await self._ref.jobs.settle(CLEAN_UP_S, self._ref.name, job.id, job.token, verdict)
             raise
         finally:
             del self._attempts[attempt]
@@ -340,16 +338,16 @@ class Worker:
             if verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1:
                 self._last_errors[job.id, job.token] = cause
             else:
-                self._failures.job_failed(self._home.name, job.id, cause, is_dead=False)
+                self._failures.job_failed(self._ref.name, job.id, cause, is_dead=False)
         return verdict, threads
 
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
-        begin_background(self._home.transport.rng, timeout_s)
+        begin_background(self._ref.transport.rng, timeout_s)
         try:
             is_traced = job.carried or tracing.in_use()
-            with tracing.resumed(job.carried, f"job {self._home.name}") if is_traced else _UNTRACED:
+            with tracing.resumed(job.carried, f"job {self._ref.name}") if is_traced else _UNTRACED:
                 if timeout_s is None:
                     return await call_function(fn, value)
                 return await _call_within(timeout_s, fn, value)
@@ -372,7 +370,7 @@ class Worker:
         job = attempt.job
         with suppress(QuorateError):
             while True:
-                await self._workers.report(self._home.name, job.id, job.token, ("extend", None))
+                await self._workers.report(self._ref.name, job.id, job.token, ("extend", None))
                 await asyncio.sleep(self._limits.ttl_s / 3)
         attempt.end()
 
@@ -382,7 +380,7 @@ class Worker:
             self._has_declined = True
             log.warning(
                 "queue %r: this worker cannot read job %r and leaves it to other workers: %s",
-                *(self._home.name, job.id, why),
+                *(self._ref.name, job.id, why),
             )
         return "decline", why
 

@@ -93,7 +93,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
     _quorate_hidden = "taken_with"
 
     def __init__(self, home: QueueRef, shown: View) -> None:
-        self._home = home
+        self._ref = home
         self._data: bytes = shown["data"]
         self._taken = False
         self._has_lost_worker = "deaths" in shown
@@ -124,7 +124,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
                 f"job {self.id!r} has {describe_large(self._data)}, which was not loaded: use "
                 f"queue.get({self.id!r})"
             )
-        value, kind = codec.decode_value(self._data), self._home.type
+        value, kind = codec.decode_value(self._data), self._ref.type
         if kind is object or self.stage or self.status == "done":
             return value
         return typed.read(value, kind, f"job {self.id!r}")
@@ -135,7 +135,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         return size_of(self._data)
 
     def __await__(self) -> Generator[Any, None, Any]:
-        home = self._home
+        home = self._ref
         view = yield from home.jobs.ended(home.name, self.id).__await__()
         if view["status"] == "done" and is_reference(view["data"]):
             ended = partial(home.jobs.ended, home.name, self.id)
@@ -152,7 +152,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         return self
 
     async def _settle(self, verb: Verb, payload: Any, change: WriteKeywords) -> None:
-        home = self._home
+        home = self._ref
         if not self._taken:
             raise UsageError(f"job {self.id!r} was not taken here: use queue.take(), or cancel()")
         await home.transport.once.again(
@@ -178,7 +178,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         """
         data = encoded(result, f"the result of job {self.id!r}")
         if self._taken:
-            data = await self._home.stored(data, change)
+            data = await self._ref.stored(data, change)
         await self._settle("done", data, change)
 
     async def fail(
@@ -241,7 +241,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        home, once = self._home, self._home.transport.once
+        home, once = self._ref, self._ref.transport.once
         named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
         await once.again(lambda s: home.jobs.retry(s, home.name, self.id, named or ""), **change)
 
@@ -255,11 +255,11 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        home = self._home
+        home = self._ref
         await home.transport.once.again(lambda s: home.jobs.cancel(s, home.name, self.id), **change)
 
     def __repr__(self) -> str:
-        return f"<Job {self.id!r} of {self._home.name!r}>"
+        return f"<Job {self.id!r} of {self._ref.name!r}>"
 
 
 def existed_before_put(job: Job[Any]) -> bool:

@@ -104,7 +104,7 @@ class JobOutbox(LeaderTask):
         self,
         left_s: float,
         turn: Turn,
-        home: QueueRef,
+        ref: QueueRef,
         values: Sequence[bytes],
         stored: Sequence[bytes],
         options: PutOptions,
@@ -114,26 +114,26 @@ class JobOutbox(LeaderTask):
         `stored` has the values, with a reference in place of each large one.
         """
         holder: Any = turn.activation
-        if home.jobs is not self._jobs:
+        if ref.jobs is not self._jobs:
             raise UsageError(
-                f"queue {home.name!r}: only a handle of the agent's own host can put a job with "
+                f"queue {ref.name!r}: only a handle of the agent's own host can put a job with "
                 "the turn's commit; use self.agents.queue()"
             )
         if holder.degraded:
             raise NoQuorum(f"agent {holder.name!r}: without a majority a turn cannot commit a job")
         encoded = await self._jobs.options_for_outbox(left_s, options)
-        if self._room(home.name) < len(values):
-            raise checks.full(home.name)
+        if self._room(ref.name) < len(values):
+            raise checks.full(ref.name)
         views: list[View] = [{"id": self._id(), "data": one, "key": options.key} for one in values]
         rows = [
-            (outbox_key(home.name, one["id"]), codec.dumps([data, encoded]))
+            (outbox_key(ref.name, one["id"]), codec.dumps([data, encoded]))
             for one, data in zip(views, stored, strict=True)
         ]
         buffer = holder.state.begin(turn)
         buffer.tell_all(rows, OUTBOX)
         buffer.uploads += tuple(filter(is_reference, stored))
-        turn.on_closed.append(partial(self._send_soon, home.name))
-        return [_TurnJob(home, one, turn) for one in views]
+        turn.on_closed.append(partial(self._send_soon, ref.name))
+        return [_TurnJob(ref, one, turn) for one in views]
 
     def _id(self) -> str:
         """Return a new ID. The outbox is read in ID order, which is the order of the puts."""
@@ -211,8 +211,8 @@ class JobOutbox(LeaderTask):
 class _TurnJob(Job[T]):
     """A job that exists only once its turn has committed."""
 
-    def __init__(self, home: QueueRef, view: View, turn: Turn) -> None:
-        super().__init__(home, view)
+    def __init__(self, ref: QueueRef, view: View, turn: Turn) -> None:
+        super().__init__(ref, view)
         self._turn = turn
 
     def _check_turn_ended(self) -> None:

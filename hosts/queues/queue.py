@@ -116,7 +116,7 @@ class Queue(Generic[V]):
         self._stages = [
             stage if isinstance(stage, Stage) else Stage(stage) for stage in stages or ()
         ]
-        self._home = QueueRef(way, jobs, name, check_type(type) or object)
+        self._ref = QueueRef(way, jobs, name, check_type(type) or object)
         rules: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
         # `on` and `stages_on` are sent only if they are used: earlier releases refuse them.
         if self._retry is not None:
@@ -184,19 +184,19 @@ class Queue(Generic[V]):
             return (await self._put_with(turn, [data], options, change))[0]
         put = partial(self._put, data, options)
         if delivery and (id_ := await put_in_run(self.name, [data], options, change, put)):
-            return RunJob(self._home, {"id": id_, "data": data, "key": key})
+            return RunJob(self._ref, {"id": id_, "data": data, "key": key})
         return await put(change)
 
     async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[V]:
         id_ = change["request_id"] = self._id(change.get("request_id"))
-        stored = data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change)
+        stored = data if len(data) <= VALUE_BYTES_MAX else await self._ref.stored(data, change)
 
         async def attempt(left_s: float) -> Job[V]:
             if self._unsaid:
                 left_s = await self._declare_rules(left_s)
             if known := await self._jobs.put(left_s, self.name, id_, stored, options):
                 return await self._stored_job(known, left_s)
-            return Job(self._home, {"id": id_, "data": data, "key": options.key})
+            return Job(self._ref, {"id": id_, "data": data, "key": options.key})
 
         if call_context.get() or change.keys() - {"timeout", "request_id"}:
             return await self._transport.once.again(attempt, **change)
@@ -209,7 +209,7 @@ class Queue(Generic[V]):
     async def _stored_job(self, view: View, timeout: float | None) -> Job[V]:
         """Return the job that a put found, and fetch its value if the answer did not have it."""
         if "data" in view and not is_reference(view["data"]):
-            return Job(self._home, view)
+            return Job(self._ref, view)
         try:
             return await self.get(view["id"], timeout=timeout)
         except (Unavailable, Overloaded, NotFound) as error:
@@ -263,7 +263,7 @@ class Queue(Generic[V]):
         put = partial(self._put_many, data, options)
         if delivery and (id_ := await put_in_run(self.name, data, options, change, put)):
             return [
-                RunJob(self._home, {"id": f"{id_}:{at}", "data": encoded, "key": key})
+                RunJob(self._ref, {"id": f"{id_}:{at}", "data": encoded, "key": key})
                 for at, encoded in enumerate(data)
             ]
         return await put(change)
@@ -275,7 +275,7 @@ class Queue(Generic[V]):
         jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)
         stored = [
-            (id_, data if len(data) <= VALUE_BYTES_MAX else await self._home.stored(data, change))
+            (id_, data if len(data) <= VALUE_BYTES_MAX else await self._ref.stored(data, change))
             for id_, data in jobs
         ]
         unsent, added, known = chunks(stored, options), 0, dict[str, View]()
@@ -303,7 +303,7 @@ class Queue(Generic[V]):
             return [
                 await self._stored_job(known[id_], change.get("timeout"))
                 if id_ in known
-                else Job(self._home, {"id": id_, "data": data, "key": options.key})
+                else Job(self._ref, {"id": id_, "data": data, "key": options.key})
                 for id_, data in jobs
             ]
         except (Unavailable, Overloaded) as error:
@@ -326,14 +326,14 @@ class Queue(Generic[V]):
         outbox: JobOutbox = holder.host.services.job_outbox
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
         left_s = await self._declare_rules(self._transport.seconds(change.get("timeout")))
-        stored = [await self._home.stored(data, change) for data in values]
-        return await outbox.add(left_s, turn, self._home, values, stored, options)
+        stored = [await self._ref.stored(data, change) for data in values]
+        return await outbox.add(left_s, turn, self._ref, values, stored, options)
 
     def _encoded(self, value: V) -> bytes:
         what = f"a job of queue {self.name!r}"
         data = encoded(value, what)
-        if self._home.type is not object:
-            typed.check(value, self._home.type, what)
+        if self._ref.type is not object:
+            typed.check(value, self._ref.type, what)
         return data
 
     def _id(self, request_id: str | None) -> str:
@@ -363,7 +363,7 @@ class Queue(Generic[V]):
 
         async def take() -> Job[V]:
             workers = self._jobs.workers
-            with workers.roster.taking(self.name, 0, wait=wait):
+            with workers.consumers.taking(self.name, 0, wait=wait):
                 if not wait and not (await self.describe())["depth"]:
                     raise StopAsyncIteration
                 await self._declare()
@@ -372,8 +372,8 @@ class Queue(Generic[V]):
             if view is None:
                 raise StopAsyncIteration
             if is_reference(view["data"]):
-                view = await _load_taken(self._home, view)
-            return Job[V](self._home, view).taken_with(view["token"])
+                view = await _load_taken(self._ref, view)
+            return Job[V](self._ref, view).taken_with(view["token"])
 
         return _JobIterator(take)
 
@@ -430,7 +430,7 @@ class Queue(Generic[V]):
         await self._declare()
         with self._jobs.workers.declaring(self.name, self._rules):
             await self._jobs.workers.run(
-                lambda: Worker(self._home, slots, limits), self.name, [at for at, _ in slots]
+                lambda: Worker(self._ref, slots, limits), self.name, [at for at, _ in slots]
             )
 
     async def get(self, id: str, *, timeout: float | None = None) -> Job[V]:
@@ -447,11 +447,11 @@ class Queue(Generic[V]):
             NotFound: The job does not exist or has expired.
             Unavailable: The cluster did not answer in time.
         """
-        home, read = (
-            self._home,
+        ref, read = (
+            self._ref,
             partial(self._jobs.get, self._transport.seconds(timeout), self.name, id),
         )
-        return Job(home, await home.current(read, partial(home.with_value, timeout=timeout)))
+        return Job(ref, await ref.current(read, partial(ref.with_value, timeout=timeout)))
 
     def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[V]]:
         """List the jobs in ID order. Values over 1,000,000 bytes are not loaded: see `Job.value`.
@@ -474,7 +474,7 @@ class Queue(Generic[V]):
         async def read(after: str) -> Page[Job[V]]:
             left_s = self._transport.seconds(None)
             jobs, last = await self._jobs.page(left_s, self.name, status, after, limit)
-            return Page([Job(self._home, view) for view in jobs], last)
+            return Page([Job(self._ref, view) for view in jobs], last)
 
         return Pages(read, after)
 
@@ -549,13 +549,13 @@ async def declare_for_http(queue: Queue[V], timeout_s: float) -> None:
     await queue._declare_rules(timeout_s)  # pyright: ignore[reportPrivateUsage]
 
 
-async def _load_taken(home: QueueRef, view: View) -> View:
+async def _load_taken(ref: QueueRef, view: View) -> View:
     """Load the large value of a job that was just taken. Hand the job back if that fails."""
     try:
-        return await home.wait_for_value(view)
+        return await ref.wait_for_value(view)
     except BaseException:
-        home.jobs.workers.on_settled(home.name, view["id"], view["token"], "release")
-        home.jobs.workers.hand_back(home.name, [view])
+        ref.jobs.workers.on_settled(ref.name, view["id"], view["token"], "release")
+        ref.jobs.workers.hand_back(ref.name, [view])
         raise
 
 
@@ -570,25 +570,25 @@ async def take_for_http(
         confirm: Whether an expired take counts as an attempt only after it was extended once.
         wait: If False, return None when no job is ready.
     """
-    home = queue._home  # pyright: ignore[reportPrivateUsage]
+    ref = queue._ref  # pyright: ignore[reportPrivateUsage]
     ttl_s = _take_ttl_s(ttl)
     if not wait and not (await queue.describe())["depth"]:
         return None
-    view = await home.jobs.workers.take_for_other(home.name, 0, ttl_s, confirm=confirm, wait=wait)
+    view = await ref.jobs.workers.take_for_other(ref.name, 0, ttl_s, confirm=confirm, wait=wait)
     if view is not None and is_reference(view["data"]):
-        view = await _load_taken(home, view)
-    return None if view is None else Job[V](home, view).taken_with(view["token"])
+        view = await _load_taken(ref, view)
+    return None if view is None else Job[V](ref, view).taken_with(view["token"])
 
 
 async def purge_for_http(
     queue: Queue[V], status: str, request_id: str | None, *, delete: bool, timeout: float
 ) -> int:
     """Purge or delete a queue. A repeated request ID keeps the jobs put since its first use."""
-    home, start = queue._home, ""  # pyright: ignore[reportPrivateUsage]
+    ref, start = queue._ref, ""  # pyright: ignore[reportPrivateUsage]
     if request_id is not None:
-        start = await home.jobs.purge_start(timeout, home.name, delete)
-        thing = f"queue.purge.start\0{home.name}\0{status}\0{delete}"
-        start = await home.transport.once.first(thing, request_id, start, timeout)
+        start = await ref.jobs.purge_start(timeout, ref.name, delete)
+        thing = f"queue.purge.start\0{ref.name}\0{status}\0{delete}"
+        start = await ref.transport.once.first(thing, request_id, start, timeout)
     return await queue._purge(status, timeout, delete=delete, start=start)  # pyright: ignore[reportPrivateUsage]
 
 
@@ -621,9 +621,9 @@ async def retry_failed_for_http(queue: Queue[V], *, timeout: float) -> int:
 
 async def hand_back_for_http(queue: Queue[V], job: Job[V]) -> None:
     """Release a job that never reached its worker, and that can therefore still expire."""
-    home = queue._home  # pyright: ignore[reportPrivateUsage]
-    await home.jobs.settle(
-        home.transport.seconds(None), home.name, job.id, job.token, ("release", None)
+    ref = queue._ref  # pyright: ignore[reportPrivateUsage]
+    await ref.jobs.settle(
+        ref.transport.seconds(None), ref.name, job.id, job.token, ("release", None)
     )
 
 

@@ -66,7 +66,7 @@ class Workers:
         self, transport: GroupTransport, source: Source, suspects: CrashIsolation | None = None
     ) -> None:
         self._transport, self.source = transport, source
-        self.roster = ConsumerRegistry(transport.clock.monotonic)
+        self.consumers = ConsumerRegistry(transport.clock.monotonic)
         self.isolation = Isolation(suspects or CrashIsolation())
         self._fetchers: dict[tuple[str, Take, Capacity | None], JobFetcher] = {}
         self._declared: dict[str, list[dict[str, Any]]] = {}
@@ -122,7 +122,7 @@ class Workers:
 
     def terms(self, stage: int, ttl_s: float, confirm: int | None = None) -> Take:
         """Return the terms of a take for this process or, with `confirm`, for another one."""
-        own = self.roster.process = self.roster.process or self.new_id()
+        own = self.consumers.process = self.consumers.process or self.new_id()
         ttl_ms, process = int(checks.seconds("ttl", ttl_s, 0.1) * 1000), 0
         if confirm is None:
             confirm, process = job_commands.CONFIRM_SUSPECTS, own
@@ -378,7 +378,7 @@ class Workers:
             worker = start()
             self._running[worker] = None
             try:
-                with self.roster.working(queue, stages):
+                with self.consumers.working(queue, stages):
                     await asyncio.wait(worker.tasks, return_when=asyncio.FIRST_COMPLETED)
                 for task in worker.tasks:
                     if task.done() and not task.cancelled():

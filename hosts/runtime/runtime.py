@@ -146,8 +146,8 @@ class Runtime(Hooks):
             deliver=self._on_routed,
             on_route=self._on_route,
         )
-        self.stalemate = CopiedFolderCheck(self.bootstrap, self.host_log, later)
-        self.book = PeerBook(host_id, self.mesh, settings, loop.call_later)
+        self.folder_check = CopiedFolderCheck(self.bootstrap, self.host_log, later)
+        self.peer_book = PeerBook(host_id, self.mesh, settings, loop.call_later)
         self.group = self._make_group()
         self.group.is_paused = is_paused(self.group.machine)
         versions = self.group.versions
@@ -158,7 +158,7 @@ class Runtime(Hooks):
         self._log_version = folder.state.machine.log_version
         self.group.reads.why_no_leader = self.bootstrap.waits_for_copies
         self.group.submitter.proposer.why_no_leader = self.bootstrap.waits_for_copies
-        self.keeper = LeaseKeeper(self.group)
+        self.lease_keeper = LeaseKeeper(self.group)
         self.request_keeper = RequestIdExpiry(self.group)
         self.time_keeper = TimeKeeper(self.group, self._members_to_compare)
         self.leases = Leases(
@@ -198,10 +198,10 @@ class Runtime(Hooks):
         self.topics.publisher.cluster = lambda: self.folder.journal.group
         self.topics.events.unreachable = lambda: self.partition.status().unreachable
         self.queues.workers.on_drain = self.topics.stop_taking
-        self.stores.when_opened.append(self.topics.early.on_stores_opened)
+        self.stores.when_opened.append(self.topics.unsequenced.on_stores_opened)
         self.partition.listeners.append(self._emit_partition)
         self.group.requests.handle(STOPPING, self._on_peer_stopping)
-        self._waking: Waker | None = None
+        self._waker: Waker | None = None
         copies = self.dependencies.make_copies(folder, self.stores)
         self.backups = BackupHandler(self, self.stores, self.agents.parts.states.pause, copies)
         self.stall_monitor = StallMonitor(self)
@@ -234,9 +234,9 @@ class Runtime(Hooks):
 
         def on_stranger(peer: str, about: PeerMetadata) -> bool:
             if waits:
-                self.book.on_stranger(peer, about)
+                self.peer_book.on_stranger(peer, about)
             if self.group.leader is None and was_added_since(journal, about):
-                self.book.admit(peer, about)
+                self.peer_book.admit(peer, about)
             return was_removed(journal, peer, about)
 
         return self.dependencies.open_mesh(
@@ -317,11 +317,11 @@ class Runtime(Hooks):
         lag.is_needed = lambda: not self.agents.parts.hosts.rows
         self.driver.start()
         self.bootstrap.start(self.driver, self.mesh, self.own_address.founders())
-        self.stalemate.start(self.driver)
+        self.folder_check.start(self.driver)
         for peer in self.mesh.peers:
             if self.mesh.is_up(peer):
                 self.driver.on_peer(peer, up=True)
-        self._waking = self.dependencies.make_waking(self.loop, self._on_woke)
+        self._waker = self.dependencies.make_waking(self.loop, self._on_woke)
         self.digests.start()
         self.request_keeper.start()
         if settings.command_version_max is not None:
@@ -354,7 +354,7 @@ class Runtime(Hooks):
         return {**self.bootstrap.about(), **self.own_address.about(), **member, **features}
 
     def _on_about(self, peer: str, about: PeerMetadata) -> None:
-        self.book.on_about(peer, about)
+        self.peer_book.on_about(peer, about)
         self.bootstrap.on_peer(peer)
 
     # --- events from the components ---------------------------------------------------------------
@@ -370,7 +370,7 @@ class Runtime(Hooks):
             self._check_pause()
         effects = machine.effects
         if changes := effects.lease_changes:
-            self.keeper.on_applied(changes)
+            self.lease_keeper.on_applied(changes)
             self.leases.on_gone([lease for lease, ttl_ms, _ in changes if ttl_ms == 0])
         if self.group.leads:
             self.time_keeper.on_applied()
@@ -399,11 +399,11 @@ class Runtime(Hooks):
 
     def on_leader(self, leader: str | None, term: int) -> None:
         self.reporter.on_leader(leader, term)
-        self.stalemate.on_leader(leader)
+        self.folder_check.on_leader(leader)
         self.group.on_leader(leader, term)
         self.reporter.on_removed(self._is_removed())
         self.time_keeper.on_leader()
-        self.keeper.on_leader()
+        self.lease_keeper.on_leader()
         self.leases.on_leader()
         self.stores.on_leader(leader)
         self.agents.on_leader(leader)
@@ -414,7 +414,7 @@ class Runtime(Hooks):
         self.configuration = configuration
         self.reporter.on_configuration(configuration)
         if configuration.members:
-            self.book.follow(configuration)
+            self.peer_book.follow(configuration)
         self.group.on_folders({member.folder for member in configuration.members})
         self._check_quorum()
         self.time_keeper.on_members()
@@ -634,8 +634,8 @@ class Runtime(Hooks):
         if failure is not None:
             self.group.break_off(failure)
         self.group.stop()
-        keepers = (self.keeper, self.request_keeper, self.time_keeper, self.reserve)
-        for part in (self.digests, *keepers, self.book, self.bootstrap, self.stalemate):
+        keepers = (self.lease_keeper, self.request_keeper, self.time_keeper, self.reserve)
+        for part in (self.digests, *keepers, self.peer_book, self.bootstrap, self.folder_check):
             part.stop()
         if self.driver is not None:
             self.driver.stop()
@@ -665,8 +665,8 @@ class Runtime(Hooks):
         await self.compactor.close()
         await self.stores.close(flush=flush)
         self.be_quiet(None)
-        if self._waking is not None:
-            self._waking.close()
+        if self._waker is not None:
+            self._waker.close()
         await self.mesh.close()
         self.folder.close(flush=flush)
         self.changes.stop()

@@ -41,7 +41,7 @@ class MonitoredHost(Protocol):
     loop: asyncio.AbstractEventLoop
     clock: Clock
     mesh: Links
-    keeper: LeaseKeeper
+    lease_keeper: LeaseKeeper
     driver: RaftDriver | None
     agents: AgentEngine
 
@@ -122,7 +122,7 @@ class StallMonitor:
         }
 
     def _message(self) -> dict[str, Any]:
-        driver, lease = self._host.driver, self._host.agents.tenancy.lease
+        driver, lease = self._host.driver, self._host.agents.host_lease.lease
         term = driver.node.term if driver is not None and driver.node.is_leader else 0
         return {"type": STANDS, "term": term, "lease": lease}
 
@@ -145,5 +145,5 @@ class StallMonitor:
         if term and host.driver is not None:
             host.driver.node.elections.on_leader_stalled(peer, term)
         if lease:
-            host.keeper.on_keepalive(peer, [[lease]], lambda _: None)
+            host.lease_keeper.on_keepalive(peer, [[lease]], lambda _: None)
         return True

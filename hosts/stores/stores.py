@@ -254,7 +254,7 @@ class Stores(StoreNotifier):
     def on_peer(self, peer: str, *, up: bool) -> None:
         if self._open is not None:
             if not up:
-                self._open.plane.silence.on_failure(peer)
+                self._open.plane.timeouts.on_failure(peer)
             self._open.on_peer(peer, up=up)
             self._open.plane.notification.notify()
 
@@ -418,7 +418,7 @@ class Stores(StoreNotifier):
         plane, recorded = self.parts.plane, False
         while not recorded and not self._stopped:
             with self._host.group.error_log.attempt("the recording of lost store keys"):
-                await plane.losses.record(hosts, plane.replica.hlc.now(0))
+                await plane.lost_keys.record(hosts, plane.replica.hlc.now(0))
                 recorded = True
             await asyncio.sleep(BEAT_S)  # also lets the other hosts apply the record
         done()

@@ -192,7 +192,7 @@ def _in_os_thread(call: Callable[[], T]) -> Future[T]:
     return work
 
 
-@atexit.register  # before `roots.stop_all`, and therefore called after it
+@atexit.register  # before `client_and_host.stop_all`, and therefore called after it
 def _wait_for_leaving_threads() -> None:
     """greenlet crashes if it cleans up after a thread while the process exits."""
     until = time.monotonic() + LEAVE_S

@@ -33,11 +33,11 @@ class Deleter:
         self,
         background: BackgroundWork,
         logs: Logs,
-        early: UnsequencedMessages,
+        unsequenced: UnsequencedMessages,
         declared: PendingDeclarations,
         retention: Retention,
     ) -> None:
-        self._background, self._logs, self._early = background, logs, early
+        self._background, self._logs, self._unsequenced = background, logs, unsequenced
         self._declared, self._retention = declared, retention
         self._group = background.group
 
@@ -57,7 +57,7 @@ class Deleter:
             async with asyncio.timeout(seconds):
                 await self._group.read_point("linearizable", seconds)
                 await self._declared.wait()
-                await self._early.wait_placed(topic)
+                await self._unsequenced.wait_placed(topic)
                 last, has_begun = (await self._logs.of(topic)).last, True
                 return await work(topic, last)
         except (TimeoutError, Unavailable) as error:

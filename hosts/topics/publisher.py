@@ -68,9 +68,12 @@ class Publisher:
     """Publishes the messages of one host."""
 
     def __init__(
-        self, background: BackgroundWork, early: UnsequencedMessages, declared: PendingDeclarations
+        self,
+        background: BackgroundWork,
+        unsequenced: UnsequencedMessages,
+        declared: PendingDeclarations,
     ) -> None:
-        self._background, self._early, self._declared = background, early, declared
+        self._background, self._unsequenced, self._declared = background, unsequenced, declared
         self._group = background.group
         self.cluster: Callable[[], object] = lambda: self
         """Identifies this cluster among several in one process."""
@@ -224,7 +227,9 @@ class Publisher:
         plane = core.plane
         store_options.refuse_local_options(core.what(row.topic), request)
         first = await self._here(row, request)
-        if not await plane.notification.until(partial(self._early.is_placed, row), request.until):
+        if not await plane.notification.until(
+            partial(self._unsequenced.is_placed, row), request.until
+        ):
             raise OutcomeUnknown(
                 f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "
                 "level and had not reached a majority by the deadline; retry with the same ID"
@@ -266,7 +271,7 @@ class Publisher:
         await wait_for_actor(self._store.core.plane, request.until)
         if request.session is not None:
             await writes.caught_up(row.topic, request.session.past, request.until)
-        receipt = await writes.make_here(row.topic, partial(self._early.put, row), request)
+        receipt = await writes.make_here(row.topic, partial(self._unsequenced.put, row), request)
         if isinstance(row, Row):
             return receipt
         actor, last, stamp = receipt.version

@@ -81,7 +81,7 @@ class Router:
 
     def on_wanted(self, name: str) -> None:
         lives = self._group.machine.agent(name) is not None
-        self._background.within(CHECK_S if lives else 0, self._bring_up, name)
+        self._background.within(CHECK_S if lives else 0, self._activate, name)
 
     def on_agents(self, changes: Iterable[AgentChange]) -> None:
         if self._read_to == "":
@@ -201,7 +201,7 @@ class Router:
         self._behind.discard(line)
         self._sent_counts[line] = CHECK_EVERY - 1
 
-    async def _bring_up(self, name: str) -> None:
+    async def _activate(self, name: str) -> None:
         """Keep an agent started for as long as messages wait for it, even if it stops meanwhile."""
         machine, key = self._group.machine, rows.key_of(rows.WANTED, name)
         wanted = machine.kv_get(key, rows.NAMESPACE)
@@ -222,4 +222,4 @@ class Router:
                     error_log.succeeded(what)
                 except QuorateError as error:  # its messages eventually become dead letters
                     error_log.failed(what, error, is_pending=lambda: self._group.leads)
-        self._background.within(CHECK_S, self._bring_up, name)
+        self._background.within(CHECK_S, self._activate, name)

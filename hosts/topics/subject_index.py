@@ -22,7 +22,7 @@ class SubjectIndex(Generic[T]):
     """Values indexed by pattern. The index is false while it is empty."""
 
     def __init__(self) -> None:
-        self._beginnings = PrefixIndex[str]()
+        self._prefixes = PrefixIndex[str]()
         self._ends: dict[str, PrefixIndex[tuple[Pattern, T]]] = {}
 
     def __bool__(self) -> bool:
@@ -30,7 +30,7 @@ class SubjectIndex(Generic[T]):
 
     def add(self, pattern: Pattern, thing: T) -> None:
         beginning = pattern.literal_prefix
-        self._beginnings.add(beginning, beginning)
+        self._prefixes.add(beginning, beginning)
         self._ends.setdefault(beginning, PrefixIndex()).add(_end_of(pattern), (pattern, thing))
 
     def remove(self, pattern: Pattern, thing: T) -> None:
@@ -40,12 +40,12 @@ class SubjectIndex(Generic[T]):
         ends.remove(_end_of(pattern), (pattern, thing))
         if not ends:
             del self._ends[beginning]
-            self._beginnings.remove(beginning, beginning)
+            self._prefixes.remove(beginning, beginning)
 
     def of(self, subject: str) -> list[T]:
         return [
             thing
-            for beginning in self._beginnings.of(subject)
+            for beginning in self._prefixes.of(subject)
             for pattern, thing in self._ends[beginning].of(subject[::-1])
             if pattern.matches(subject)
         ]

@@ -62,20 +62,22 @@ class Topics:
         self.background = background = BackgroundWork(context)
         self.logs = Logs(background)
         self.declared = PendingDeclarations(background)
-        self.early = UnsequencedMessages(background, self.logs, self.declared.wait)
-        self.publisher = Publisher(background, self.early, self.declared)
+        self.unsequenced = UnsequencedMessages(background, self.logs, self.declared.wait)
+        self.publisher = Publisher(background, self.unsequenced, self.declared)
         self.events = SystemEvents(background, self.declared, self.publisher)
         self.emit = self.events.emit
         self._router = Router(background, self.logs, start, self.events.give_up)
         self._retention = Retention(background, self.logs, self._router)
-        self.deleter = Deleter(background, self.logs, self.early, self.declared, self._retention)
+        self.deleter = Deleter(
+            background, self.logs, self.unsequenced, self.declared, self._retention
+        )
         self._shares: dict[tuple[str, str], GroupConsumer] = {}
         """The shares that follow the log. One whose group was deleted leaves until it is used."""
         self._known_shares = WeakValueDictionary[tuple[str, str], GroupConsumer]()
         """Also those that only a member refers to: two for one group would undo their claims."""
         self._process = Process(context.group, context.loop, context.group.suspects)
         self._delegated = RemoteGroupRequests()
-        self.takes = StatelessWorkers(background, self.delegated)
+        self.stateless = StatelessWorkers(background, self.delegated)
         self._is_leaving = False
         self.session = session
 
@@ -88,7 +90,7 @@ class Topics:
         """Return the reader of a plain watch. `place` None starts with the next message."""
         place = self._start_of(topic, place)
         return Reader(
-            self.background, self.logs, self.early, topic=topic, pattern=pattern, place=place
+            self.background, self.logs, self.unsequenced, topic=topic, pattern=pattern, place=place
         )
 
     def member(
@@ -130,7 +132,7 @@ class Topics:
             self.declared.events()
         machine = self._group.machine
         if place is None:
-            return rows.behind(machine.revision), self.early.ends(topic)
+            return rows.behind(machine.revision), self.unsequenced.ends(topic)
         # "The oldest message" is fixed now, so that the watch notices later drops.
         return place[0] or rows.get(machine, rows.key_of(rows.FLOOR, topic), 1), place[1]
 
@@ -182,7 +184,7 @@ class Topics:
 
     def _on_row(self, kind: str, name: str, rest: list[str], value: bytes | None) -> None:
         if kind == rows.STRAND:
-            self.early.on_placed(name)
+            self.unsequenced.on_placed(name)
         elif kind == rows.FLOOR and name in self.logs.open:
             self.logs.open[name].on_floor(0 if value is None else codec.loads(value))
         elif kind == rows.HANDLER:
@@ -226,8 +228,8 @@ class Topics:
 
     def on_snapshot_installed(self) -> None:
         self.logs.forget()
-        for strand in list(self.early.strands):
-            self.early.on_placed(strand)
+        for strand in list(self.unsequenced.strands):
+            self.unsequenced.on_placed(strand)
         for share in self._shares.values():
             share.on_forgotten()
         self._delegated.on_snapshot_installed()
@@ -273,7 +275,7 @@ class Topics:
         self.background.stop()
         self.logs.forget()
         self.declared.notification.stop()
-        self.early.notification.stop()
+        self.unsequenced.notification.stop()
         for share in self._shares.values():
             share.stop()
 
@@ -283,7 +285,9 @@ class Topics:
     def statistics(self) -> dict[str, Any]:
         return {
             "publishes_total": self.publisher.total,
-            "without_position": sum(one.end - one.placed for one in self.early.strands.values()),
+            "without_position": sum(
+                one.end - one.placed for one in self.unsequenced.strands.values()
+            ),
             "in_order": sum(len(log.entries) for log in self.logs.open.values()),
             "events_dropped_total": self.events.dropped,
         }

@@ -45,13 +45,13 @@ class Reader:
         self,
         background: BackgroundWork,
         logs: Logs,
-        early: UnsequencedMessages,
+        unsequenced: UnsequencedMessages,
         *,
         topic: str,
         pattern: str,
         place: Place,
     ) -> None:
-        self._group, self._logs, self._early = background.group, logs, early
+        self._group, self._logs, self._unsequenced = background.group, logs, unsequenced
         self._topic, self.pattern = topic, Pattern(pattern)
         self.position, self.ahead = place
         self._notification = AppliedSignal(background.group.own_loop.create_future)
@@ -119,9 +119,9 @@ class Reader:
         return None
 
     def _next_early(self) -> Row | None:
-        early = self._early
-        self.ahead = {name: at for name, at in self.ahead.items() if at > early.placed(name)}
-        for row in early.after(self._topic, self.ahead):
+        unsequenced = self._unsequenced
+        self.ahead = {name: at for name, at in self.ahead.items() if at > unsequenced.placed(name)}
+        for row in unsequenced.after(self._topic, self.ahead):
             self.ahead[row.strand] = row.number
             if self.pattern.matches(row.subject):
                 return row

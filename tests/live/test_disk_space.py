@@ -70,13 +70,16 @@ def test_a_host_trusts_its_rewritten_logs_after_a_crash(tmp_path, monkeypatch, c
         async with Cluster.local(1, folder=tmp_path, timeout_s=60, **FAST) as cluster:
             host = cluster.hosts["a"]
             await host.store("carts").put("ann", 1, consistency="eventual")
-            marks = host.runtime.folder._seal.mark, host.stores.parts.folder.mark
+            marks = host.runtime.folder._rollback_detector.mark, host.stores.parts.folder.mark
             assert len((await host.request("disk.compact"))["files"]) == 4
             await cluster.kill(host)
             host = await cluster.restart("a")
             await host.ready(60)
             assert await host.store("carts").get("ann", level="local") == 1
-            assert (host.runtime.folder._seal.mark, host.stores.parts.folder.mark) == marks
+            assert (
+                host.runtime.folder._rollback_detector.mark,
+                host.stores.parts.folder.mark,
+            ) == marks
 
     run_real(scenario())
     assert "copy" not in caplog.text

@@ -27,14 +27,14 @@ class Compaction(ActiveFault):
         "Only a lagging host needs a snapshot from others, so combine this with kill or isolate."
     )
 
-    async def act(self, scene: FaultContext) -> None:
-        for host in list(scene.cluster.answering):
+    async def act(self, context: FaultContext) -> None:
+        for host in list(context.cluster.answering):
             try:
-                answer = await scene.inject_fault(host, "compaction", keep_entries=16)
+                answer = await context.inject_fault(host, "compaction", keep_entries=16)
             except LabError:
                 continue  # a busy or partitioned host is tried again next round
             self.acts += int(answer.get("done", 0))
-        await scene.sleep(EVERY_S)
+        await context.sleep(EVERY_S)
 
 
 class Transfer(ActiveFault):
@@ -42,14 +42,14 @@ class Transfer(ActiveFault):
     does = "Transfers the leadership to another host about every second."
     cannot = "The old leader cooperates, so no state is lost."
 
-    async def act(self, scene: FaultContext) -> None:
-        leader = await scene.cluster.leader()
-        others = [host for host in scene.cluster.answering if host != leader]
+    async def act(self, context: FaultContext) -> None:
+        leader = await context.cluster.leader()
+        others = [host for host in context.cluster.answering if host != leader]
         if others:
-            to = scene.rng.choice(others)
-            answer = await scene.inject_fault(leader, "transfer", to=to)
+            to = context.rng.choice(others)
+            answer = await context.inject_fault(leader, "transfer", to=to)
             self.acts += int(answer.get("done", 0))
-        await scene.sleep(scene.rng.uniform(0.5, 1.5))
+        await context.sleep(context.rng.uniform(0.5, 1.5))
 
 
 class Membership(ActiveFault):
@@ -75,27 +75,27 @@ class Membership(ActiveFault):
         self._removed = False
         self._removal: asyncio.Task[None] | None = None
 
-    async def act(self, scene: FaultContext) -> None:
-        cluster, host = scene.cluster, scene.any_host()
-        if scene.replacing.get(self) != host and host in scene.replacing.values():
+    async def act(self, context: FaultContext) -> None:
+        cluster, host = context.cluster, context.any_host()
+        if context.replacing.get(self) != host and host in context.replacing.values():
             return
-        self._out = scene.replacing[self] = host
+        self._out = context.replacing[self] = host
         self._removed = False
         # The host goes on leaving if this round is cancelled, so `end` needs the outcome.
-        self._removal = asyncio.ensure_future(self._remove(scene, self._out))
+        self._removal = asyncio.ensure_future(self._remove(context, self._out))
         await shield(self._removal)
         await cluster.kill(self._out)
-        await scene.sleep(SETTLE_S)
-        await self._bring_back(scene)
+        await context.sleep(SETTLE_S)
+        await self._bring_back(context)
         self.acts += 1
 
-    async def _remove(self, scene: FaultContext, host: str) -> None:
+    async def _remove(self, context: FaultContext, host: str) -> None:
         try:
-            await scene.inject_fault(host, "leave")
+            await context.inject_fault(host, "leave")
             why = ""
         except LabError as error:  # a host that has left may be gone before it answers
             why = str(error)
-        if await self._is_member(scene, host):
+        if await self._is_member(context, host):
             self._out = ""
             raise LabError(why or f"host {host!r} is still a member after it was told to leave")
         self._removed = True
@@ -107,30 +107,30 @@ class Membership(ActiveFault):
                 await shield(self._removal)
 
     @staticmethod
-    async def _is_member(scene: FaultContext, host: str) -> bool:
+    async def _is_member(context: FaultContext, host: str) -> bool:
         """Ask the leader whether `host` is a member, waiting for an election if necessary."""
         for _ in range(BACK_TRIES_MAX):
             try:
-                leader = await scene.cluster.leader()
+                leader = await context.cluster.leader()
             except LabError:
                 continue
-            counters = await scene.cluster.counters()
+            counters = await context.cluster.counters()
             if leader in counters:
                 return any(row[0] == host for row in counters[leader]["members"])
         raise LabError("cannot read the membership, because there is no leader")
 
-    async def _bring_back(self, scene: FaultContext) -> None:
+    async def _bring_back(self, context: FaultContext) -> None:
         """Erase, start and re-add the removed host."""
-        cluster, host = scene.cluster, self._out
+        cluster, host = context.cluster, self._out
         if self._removed:
             await cluster.wipe(host)
         self._removed = False
         await cluster.start_host(host)
         for attempt in range(BACK_TRIES_MAX):
             try:
-                if not await self._is_member(scene, host):
+                if not await self._is_member(context, host):
                     leader = await cluster.leader()
-                    await scene.inject_fault(
+                    await context.inject_fault(
                         leader, "add", member=host, address=cluster.addresses[host]
                     )
                 self._out = ""
@@ -138,27 +138,27 @@ class Membership(ActiveFault):
             except LabError:
                 if attempt == BACK_TRIES_MAX - 1:
                     raise
-                await scene.sleep(EVERY_S)
+                await context.sleep(EVERY_S)
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         try:
             await self.stop_acting()
         finally:
             await self._wait_for_removal()
             if self._out:
                 if not self._removed:  # there may have been no leader to ask
-                    self._removed = not await self._is_member(scene, self._out)
+                    self._removed = not await self._is_member(context, self._out)
                 if self._removed:
-                    await scene.cluster.kill(self._out)
-                    await scene.sleep(SETTLE_S)
-                await self._bring_back(scene)
-            scene.replacing.pop(self, None)
+                    await context.cluster.kill(self._out)
+                    await context.sleep(SETTLE_S)
+                await self._bring_back(context)
+            context.replacing.pop(self, None)
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         await self._wait_for_removal()
         if self._removals:
             return FaultEffect(True, f"{self._removals} removed, {self.acts} of them re-added")
-        return await super().shown(scene)
+        return await super().shown(context)
 
 
 class AgentMoves(ActiveFault):
@@ -168,21 +168,21 @@ class AgentMoves(ActiveFault):
     needs = "agents"
     AGENTS_AT_ONCE_MAX = 4
 
-    async def act(self, scene: FaultContext) -> None:
-        answering = list(scene.cluster.answering)
+    async def act(self, context: FaultContext) -> None:
+        answering = list(context.cluster.answering)
         for host in answering:
             others = [other for other in answering if other != host]
-            scene.rng.shuffle(others)
+            context.rng.shuffle(others)
             if not others:
                 continue
             try:
-                answer = await scene.inject_fault(
+                answer = await context.inject_fault(
                     host, "agent-moves", to=others, agents_max=self.AGENTS_AT_ONCE_MAX
                 )
             except LabError:
                 continue
             self.acts += int(answer.get("done", 0))
-        await scene.sleep(EVERY_S)
+        await context.sleep(EVERY_S)
 
 
 class Drain(Fault):
@@ -195,13 +195,13 @@ class Drain(Fault):
         super().__init__()
         self._draining: asyncio.Task[dict[str, Any]] | None = None
 
-    async def begin(self, scene: FaultContext) -> None:
-        host = scene.any_host()
+    async def begin(self, context: FaultContext) -> None:
+        host = context.any_host()
         self.affected.hosts = [host]
-        scene.cluster.inside.setdefault(host, set()).add("drain")
-        self._draining = asyncio.ensure_future(scene.inject_fault(host, "drain"))
+        context.cluster.inside.setdefault(host, set()).add("drain")
+        self._draining = asyncio.ensure_future(context.inject_fault(host, "drain"))
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         task = self._draining
         if task is None or not task.done():
             return FaultEffect(False, "the drain is not done yet")
@@ -212,13 +212,13 @@ class Drain(Fault):
             True, f"{answer.get('done')} agents moved, {answer.get('here')} were there"
         )
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         task, self._draining = self._draining, None
         if task is None:
             return
         await asyncio.wait([task])
         [host] = self.affected.hosts
-        if answering := scene.cluster.answering:  # a drain outlasts the restart of its host
+        if answering := context.cluster.answering:  # a drain outlasts the restart of its host
             via = host if host in answering else answering[0]
-            await scene.inject_fault(via, "undrain", drained=host)
-        scene.cluster.inside.get(host, set()).discard("drain")
+            await context.inject_fault(via, "undrain", drained=host)
+        context.cluster.inside.get(host, set()).discard("drain")

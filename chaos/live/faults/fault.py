@@ -128,18 +128,18 @@ class Fault(ABC):
         self.affected = FaultTargets()
 
     @abstractmethod
-    async def begin(self, scene: FaultContext) -> None:
+    async def begin(self, context: FaultContext) -> None:
         """Inject the fault, and record its hosts, links and parameters in `affected`.
 
         Raises `LabError` if there is no target at the moment.
         """
 
     @abstractmethod
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         """Report whether the fault had an effect. Called just before `end`."""
 
     @abstractmethod
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         """Undo the fault. This method is idempotent."""
 
 
@@ -153,25 +153,25 @@ class ActiveFault(Fault):
         self._task: asyncio.Task[None] | None = None
         self._last_error = ""
 
-    async def begin(self, scene: FaultContext) -> None:
-        await self.choose(scene)
-        self._task = asyncio.ensure_future(self._act(scene))
+    async def begin(self, context: FaultContext) -> None:
+        await self.choose(context)
+        self._task = asyncio.ensure_future(self._act(context))
 
-    async def choose(self, scene: FaultContext) -> None:
+    async def choose(self, context: FaultContext) -> None:
         """Choose the targets. By default, they are all hosts."""
-        self.affected.hosts = list(scene.cluster.hosts)
+        self.affected.hosts = list(context.cluster.hosts)
 
     @abstractmethod
-    async def act(self, scene: FaultContext) -> None:
+    async def act(self, context: FaultContext) -> None:
         """Perform one round, and count successes in `acts`. It repeats even after a `LabError`."""
 
-    async def _act(self, scene: FaultContext) -> None:
+    async def _act(self, context: FaultContext) -> None:
         while True:
             try:
-                await self.act(scene)
+                await self.act(context)
             except LabError as error:
                 self._last_error = str(error)
-            await scene.sleep(BETWEEN_ROUNDS_S)
+            await context.sleep(BETWEEN_ROUNDS_S)
 
     async def stop_acting(self) -> None:
         """Stop the rounds, and raise any unexpected exception from them."""
@@ -182,12 +182,12 @@ class ActiveFault(Fault):
             if not task.cancelled() and (error := task.exception()) is not None:
                 raise error
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         if self.acts:
             return FaultEffect(True, f"done {self.acts} times")
         return FaultEffect(
             False, f"nothing was done{': ' + self._last_error if self._last_error else ''}"
         )
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         await self.stop_acting()

@@ -77,23 +77,23 @@ class LinkFault(Fault):
     wants: ClassVar[str] = "any"
     """The host passed to `choose`: "leader", "often" (the leader half of the time) or "any"."""
 
-    async def begin(self, scene: FaultContext) -> None:
-        cluster = scene.cluster
+    async def begin(self, context: FaultContext) -> None:
+        cluster = context.cluster
         match self.wants:
             case "leader":
                 one = await cluster.leader()
             case "often":
-                one = await scene.leader_often()
+                one = await context.leader_often()
             case _:
-                one = scene.any_host()
+                one = context.any_host()
         state = cluster.links.state
-        wanted = self.choose(cluster.hosts, scene.rng, one)
+        wanted = self.choose(cluster.hosts, context.rng, one)
         self._changes = {pair: new for pair, new in wanted.items() if state[pair] == OPEN}
         if not self._changes:
             raise LabError("all of its links already have another fault")
         earlier = await cluster.counters()
         await cluster.links.apply(self._changes)
-        await scene.sleep(SETTLE_S)
+        await context.sleep(SETTLE_S)
         later = await cluster.counters()
         # The baseline for counts is after the change; for round-trip times, it is before.
         self._before = {
@@ -104,8 +104,8 @@ class LinkFault(Fault):
         kinds = sorted({condition.kind for condition in self._changes.values()})
         self.affected.facts = {"kinds": kinds}
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
-        counters = await scene.cluster.counters()
+    async def shown(self, context: FaultContext) -> FaultEffect:
+        counters = await context.cluster.counters()
         seen, showed = 0, 0
         for pair, condition in self._changes.items():
             before, now = numbers(self._before, pair), numbers(counters, pair)
@@ -117,10 +117,10 @@ class LinkFault(Fault):
         text = f"{showed} of {seen} observed links showed the effect"
         return FaultEffect(enough, text, nobody_there=seen == 0)
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         changed, self._changes = self._changes, {}
         if changed:
-            await scene.cluster.links.heal(list(changed))
+            await context.cluster.links.heal(list(changed))
 
 
 def _touched_most(changes: Mapping[Pair, Condition]) -> list[str]:
@@ -207,33 +207,33 @@ class Flapping(ActiveFault):
         self._silent = 0
         """The number of links that were silent during the first disconnection."""
 
-    async def choose(self, scene: FaultContext) -> None:
-        host = await scene.leader_often()
-        around = partitions.around(host, scene.cluster.hosts)
-        self.affected.pairs = [pair for pair in around if scene.cluster.links.state[pair] == OPEN]
+    async def choose(self, context: FaultContext) -> None:
+        host = await context.leader_often()
+        around = partitions.around(host, context.cluster.hosts)
+        self.affected.pairs = [pair for pair in around if context.cluster.links.state[pair] == OPEN]
         if not self.affected.pairs:
             raise LabError("all of its links already have another fault")
         self.affected.hosts = [host]
         self.affected.facts = {"kinds": ["black_hole", "refused"]}
-        self._before = await scene.cluster.counters()
+        self._before = await context.cluster.counters()
 
-    async def act(self, scene: FaultContext) -> None:
+    async def act(self, context: FaultContext) -> None:
         """Disconnect and reconnect the host once."""
-        links = scene.cluster.links
+        links = context.cluster.links
         self._down = self.affected.pairs
-        kind = scene.rng.choice([HOLE, Condition("refused")])
+        kind = context.rng.choice([HOLE, Condition("refused")])
         await links.apply(dict.fromkeys(self._down, kind))
         first = not self._cut
         if first:
-            await scene.sleep(SETTLE_S)
-            self._cut = await scene.cluster.counters()
-        await scene.sleep(scene.rng.uniform(0.3, 1.5))
+            await context.sleep(SETTLE_S)
+            self._cut = await context.cluster.counters()
+        await context.sleep(context.rng.uniform(0.3, 1.5))
         if first:
-            self._silent = self._silent_since_cut(await scene.cluster.counters())
+            self._silent = self._silent_since_cut(await context.cluster.counters())
         await links.heal(self._down)
         self._down = []
         self.acts += 1
-        await scene.sleep(scene.rng.uniform(0.3, 1.5))
+        await context.sleep(context.rng.uniform(0.3, 1.5))
 
     def _silent_since_cut(self, counters: Counters) -> int:
         return sum(
@@ -242,8 +242,8 @@ class Flapping(ActiveFault):
             if (before := numbers(self._cut, pair)) and (now := numbers(counters, pair))
         )
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
-        counters = await scene.cluster.counters()
+    async def shown(self, context: FaultContext) -> FaultEffect:
+        counters = await context.cluster.counters()
         down = f"{self.acts} times down and up"
         for pair in self.affected.pairs:
             before, now = numbers(self._before, pair), numbers(counters, pair)
@@ -256,11 +256,11 @@ class Flapping(ActiveFault):
             self._silent > 0, f"{down}, {self._silent} links were silent the first time"
         )
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         try:
             await self.stop_acting()
         finally:
-            await shield(scene.cluster.links.heal(self.affected.pairs))
+            await shield(context.cluster.links.heal(self.affected.pairs))
 
 
 # --- one condition --------------------------------------------------------------------------------

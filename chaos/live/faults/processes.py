@@ -19,24 +19,24 @@ class Kill(Fault):
     does = "Kills one host, often the leader, with SIGKILL. It restarts when the fault ends."
     cannot = NO_POWER
 
-    async def begin(self, scene: FaultContext) -> None:
-        host = await scene.leader_often()
+    async def begin(self, context: FaultContext) -> None:
+        host = await context.leader_often()
         self.affected.hosts = [host]
-        self.affected.facts = {"life": scene.cluster.lives(host)}
-        await self.take_down(scene, host)
+        self.affected.facts = {"life": context.cluster.lives(host)}
+        await self.take_down(context, host)
 
-    async def take_down(self, scene: FaultContext, host: str) -> None:
-        await scene.cluster.kill(host)
+    async def take_down(self, context: FaultContext, host: str) -> None:
+        await context.cluster.kill(host)
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
-        down = host not in scene.cluster.up
-        again = scene.cluster.lives(host) > self.affected.facts["life"]
+        down = host not in context.cluster.up
+        again = context.cluster.lives(host) > self.affected.facts["life"]
         return FaultEffect(down or again, f"host {host} {'is down' if down else 'was down'}")
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         for host in self.affected.hosts:
-            await scene.cluster.start_host(host)
+            await context.cluster.start_host(host)
 
 
 class Stop(Kill):
@@ -44,8 +44,8 @@ class Stop(Kill):
     does = "Stops one host gracefully with SIGTERM. It restarts when the fault ends."
     cannot = "A graceful stop does not test crash recovery."
 
-    async def take_down(self, scene: FaultContext, host: str) -> None:
-        self.affected.facts["code"] = await scene.cluster.terminate(host)
+    async def take_down(self, context: FaultContext, host: str) -> None:
+        self.affected.facts["code"] = await context.cluster.terminate(host)
 
 
 class Pause(Fault):
@@ -53,21 +53,21 @@ class Pause(Fault):
     does = "Pauses one host with SIGSTOP until the fault ends. Its connections stay open."
     cannot = "The host's clocks keep running, whereas suspending a machine stops one of them."
 
-    async def begin(self, scene: FaultContext) -> None:
-        host = await scene.leader_often()
-        scene.cluster.pause(host)
+    async def begin(self, context: FaultContext) -> None:
+        host = await context.leader_often()
+        context.cluster.pause(host)
         self.affected.hosts = [host]
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
-        standing = scene.cluster.standing(host)
+        standing = context.cluster.standing(host)
         return FaultEffect(
             standing, f"the kernel reports host {host} as {'' if standing else 'not '}paused"
         )
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         for host in self.affected.hosts:
-            scene.cluster.resume(host)
+            context.cluster.resume(host)
 
 
 class RestartAll(Fault):
@@ -75,27 +75,27 @@ class RestartAll(Fault):
     does = "Kills all hosts at once with SIGKILL, and restarts them in a random order."
     cannot = NO_POWER
 
-    async def begin(self, scene: FaultContext) -> None:
-        cluster = scene.cluster
+    async def begin(self, context: FaultContext) -> None:
+        cluster = context.cluster
         hosts = list(cluster.hosts)
         self.affected.hosts = hosts
         self.affected.facts = {"lives": {host: cluster.lives(host) for host in hosts}}
         await asyncio.gather(*(cluster.kill(host) for host in hosts))
 
         async def start(host: str, after_s: float) -> None:
-            await scene.sleep(after_s)
+            await context.sleep(after_s)
             await cluster.start_host(host)
 
-        await asyncio.gather(*(start(host, scene.rng.uniform(*DOWN_S)) for host in hosts))
+        await asyncio.gather(*(start(host, context.rng.uniform(*DOWN_S)) for host in hosts))
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         lives = self.affected.facts["lives"]
-        again = [host for host in lives if scene.cluster.lives(host) > lives[host]]
+        again = [host for host in lives if context.cluster.lives(host) > lives[host]]
         return FaultEffect(len(again) == len(lives), f"{len(again)} of {len(lives)} restarted")
 
-    async def end(self, scene: FaultContext) -> None:
-        down = [host for host in self.affected.hosts if host not in scene.cluster.up]
-        await asyncio.gather(*(scene.cluster.start_host(host) for host in down))
+    async def end(self, context: FaultContext) -> None:
+        down = [host for host in self.affected.hosts if host not in context.cluster.up]
+        await asyncio.gather(*(context.cluster.start_host(host) for host in down))
 
 
 class RollingRestart(ActiveFault):
@@ -104,12 +104,12 @@ class RollingRestart(ActiveFault):
     cannot = "It waits for each host, so only one is down at a time."
     READY_S = 60.0
 
-    async def act(self, scene: FaultContext) -> None:
-        cluster = scene.cluster
+    async def act(self, context: FaultContext) -> None:
+        cluster = context.cluster
         for host in cluster.hosts:
             await cluster.terminate(host)
             self.acts += 1
-            await scene.sleep(scene.rng.uniform(*DOWN_S))
+            await context.sleep(context.rng.uniform(*DOWN_S))
             await cluster.start_host(host)
             answer = await cluster.order(host, "ready", self.READY_S + 1, within_s=self.READY_S)
             if not answer.get("ok"):
@@ -117,12 +117,12 @@ class RollingRestart(ActiveFault):
                     f"host {host!r} was not ready after its restart: {answer.get('text')}"
                 )
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         try:
             await self.stop_acting()
         finally:
             for host in self.affected.hosts:
-                await scene.cluster.start_host(host)
+                await context.cluster.start_host(host)
 
 
 class NoFault(Fault):
@@ -131,11 +131,11 @@ class NoFault(Fault):
     cannot = "It finds only bugs that need no fault."
     hosts_min = 1
 
-    async def begin(self, scene: FaultContext) -> None:
+    async def begin(self, context: FaultContext) -> None:
         return
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         return FaultEffect(True, "no effect expected")
 
-    async def end(self, scene: FaultContext) -> None:
+    async def end(self, context: FaultContext) -> None:
         return

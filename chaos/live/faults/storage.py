@@ -27,34 +27,37 @@ class InProcessFault(Fault):
         super().__init__()
         self._affected_before = 0
 
-    def details(self, scene: FaultContext) -> dict[str, Any]:
+    def details(self, context: FaultContext) -> dict[str, Any]:
         """Draw the fault's parameters, if it has any."""
         return {}
 
-    async def begin(self, scene: FaultContext) -> None:
-        host = await scene.leader_often()
+    async def begin(self, context: FaultContext) -> None:
+        host = await context.leader_often()
         self.affected.hosts = [host]
-        self.affected.facts = {**self.details(scene), "life": scene.cluster.lives(host)}
-        counters = await scene.cluster.counters()
+        self.affected.facts = {**self.details(context), "life": context.cluster.lives(host)}
+        counters = await context.cluster.counters()
         self._affected_before = int(counters.get(host, {}).get("commits_hurt", 0))
         details = {name: value for name, value in self.affected.facts.items() if name != "life"}
-        scene.cluster.inside.setdefault(host, set()).add(self.name)
-        await scene.inject_fault(host, self.name, **details)
+        context.cluster.inside.setdefault(host, set()).add(self.name)
+        await context.inject_fault(host, self.name, **details)
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
-        if host not in scene.cluster.up or scene.cluster.lives(host) > self.affected.facts["life"]:
+        if (
+            host not in context.cluster.up
+            or context.cluster.lives(host) > self.affected.facts["life"]
+        ):
             return FaultEffect(True, f"host {host} stopped serving")
-        counters = await scene.cluster.counters()
+        counters = await context.cluster.counters()
         count = int(counters.get(host, {}).get("commits_hurt", 0)) - self._affected_before
         return FaultEffect(count > 0, f"{count} commits of host {host} were affected")
 
-    async def end(self, scene: FaultContext) -> None:
-        cluster = scene.cluster
+    async def end(self, context: FaultContext) -> None:
+        cluster = context.cluster
         for host in self.affected.hosts:
             if host in cluster.up and cluster.lives(host) == self.affected.facts.get("life"):
                 with suppress(LabError):  # a host that is just stopping is restarted below
-                    await scene.inject_fault(host, "heal")
+                    await context.inject_fault(host, "heal")
             cluster.inside.get(host, set()).discard(self.name)
             await cluster.start_host(host)
 
@@ -76,8 +79,8 @@ class FsyncSlow(InProcessFault):
     does = "Every commit of one host takes 50 to 800 ms longer."
     cannot = NOT_THE_DISK
 
-    def details(self, scene: FaultContext) -> dict[str, Any]:
-        return {"delay_ms": scene.rng.randint(*SLOW_MS)}
+    def details(self, context: FaultContext) -> dict[str, Any]:
+        return {"delay_ms": context.rng.randint(*SLOW_MS)}
 
 
 class ClockJump(InProcessFault):
@@ -85,11 +88,11 @@ class ClockJump(InProcessFault):
     does = "Shifts one host's wall clock by 2 s, a minute or an hour, in either direction."
     cannot = "The monotonic clock and the clocks of other processes do not jump."
 
-    def details(self, scene: FaultContext) -> dict[str, Any]:
-        return {"by_s": scene.rng.choice(JUMPS_S)}
+    def details(self, context: FaultContext) -> dict[str, Any]:
+        return {"by_s": context.rng.choice(JUMPS_S)}
 
-    async def shown(self, scene: FaultContext) -> FaultEffect:
+    async def shown(self, context: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
-        counters = await scene.cluster.counters()
+        counters = await context.cluster.counters()
         ahead_s = float(counters.get(host, {}).get("ahead_s", 0.0))
         return FaultEffect(ahead_s != 0.0, f"the wall clock of host {host} is off by {ahead_s:g} s")

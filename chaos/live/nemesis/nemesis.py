@@ -52,7 +52,7 @@ class Nemesis:
     rng: Random
     on_fault: OnFault
     _: KW_ONLY
-    pace: FaultTiming = field(default_factory=FaultTiming)
+    timing: FaultTiming = field(default_factory=FaultTiming)
     sleep: Callable[[float], Awaitable[Any]] = asyncio.sleep
     now: Callable[[], float] = time.monotonic
 
@@ -60,7 +60,7 @@ class Nemesis:
         check_plan(self.plan, self.cluster.hosts)
         self.current: tuple[str, ...] = ()
         """The names of the active faults."""
-        self._scene = FaultContext(self.cluster, self.rng, self.sleep)
+        self._context = FaultContext(self.cluster, self.rng, self.sleep)
 
     async def run(self, seconds: float) -> None:
         """Inject faults for `seconds`, then heal the cluster, even if cancelled."""
@@ -77,10 +77,10 @@ class Nemesis:
         while (left_s := until - self.now()) >= min(LEAST_HOLD_S, seconds):
             names = self.plan.drawn(number, self.rng)
             number += 1
-            await self._turn(names, self.pace.hold(self.rng, left_s))
+            await self._turn(names, self.timing.hold(self.rng, left_s))
             left_s = until - self.now()
             if left_s > 0:
-                await self.sleep(self.pace.calm(self.rng, left_s))
+                await self.sleep(self.timing.calm(self.rng, left_s))
         return None
 
     async def _turn(self, names: tuple[str, ...], hold_s: float) -> None:
@@ -91,7 +91,7 @@ class Nemesis:
                 one = _StartedFault(fault_of(name)(), self.now())
                 begun.append(one)
                 try:
-                    await one.fault.begin(self._scene)
+                    await one.fault.begin(self._context)
                     one.affected.update(one.fault.affected.as_event())
                 except LabError as error:
                     self._report(one.fault, "skipped", one.at, one.affected, why=str(error))
@@ -101,7 +101,7 @@ class Nemesis:
                 self.current = (*self.current, name)
                 hosts = one.affected["hosts"]
                 if len(hosts) < len(self.cluster.hosts):
-                    self._scene.taken.update(hosts)
+                    self._context.taken.update(hosts)
             if self.current:
                 await self.sleep(hold_s)
         finally:
@@ -111,7 +111,7 @@ class Nemesis:
             for one in reversed(begun):
                 await self._over(one)
             self.current = ()
-            self._scene.taken.clear()
+            self._context.taken.clear()
 
     async def _over(self, one: _StartedFault) -> None:
         """End a fault, even if its `begin` did not complete, and report the outcome."""
@@ -128,14 +128,14 @@ class Nemesis:
 
     async def _shown(self, fault: Fault) -> FaultEffect:
         try:
-            return await fault.shown(self._scene)
+            return await fault.shown(self._context)
         except LabError as error:
             return FaultEffect(False, f"the effect could not be checked: {error}")
 
     async def _ended(self, fault: Fault) -> str:
         """End a fault and return any error message. The final heal repairs what is left."""
         try:
-            await fault.end(self._scene)
+            await fault.end(self._context)
         except LabError as error:
             return f"it could not be ended: {error}"
         return ""

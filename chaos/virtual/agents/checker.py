@@ -10,7 +10,7 @@ from quorate.chaos.virtual.agents.history import AgentCall, Record, TurnRow
 from quorate.chaos.virtual.agents.observers import IncarnationRow, Observer
 
 
-def evaluate(record: Record, witness: Observer) -> list[str]:
+def evaluate(record: Record, observer: Observer) -> list[str]:
     """Return all violations."""
     found: list[str] = []
     for rule in (handled_once, nobody_is_over, one_place, effects_apart):
@@ -25,7 +25,7 @@ def evaluate(record: Record, witness: Observer) -> list[str]:
         failed_moves,
         ends_have_reasons,
     ):
-        found += checker(record, witness)
+        found += checker(record, observer)
     return found
 
 
@@ -48,7 +48,7 @@ def handled_once(record: Record) -> Iterator[str]:
             yield f"call {call.id} to {call.name} was answered before its turn had ended"
 
 
-def in_order(record: Record, witness: Observer) -> Iterator[str]:
+def in_order(record: Record, observer: Observer) -> Iterator[str]:
     """Check that messages are handled in order for each sender and receiver.
 
     Turns of an incarnation that has already ended are ignored. A host with a full disk learns of
@@ -56,7 +56,7 @@ def in_order(record: Record, witness: Observer) -> Iterator[str]:
     """
     last: dict[tuple[str, str], TurnRow] = {}
     for row in record.turns:
-        life = witness.lives.get((row.name, row.life))
+        life = observer.lives.get((row.name, row.life))
         if life is not None and life.ended is not None and life.ended <= row.began:
             continue
         key = (row.source, row.name)
@@ -94,17 +94,17 @@ def one_place(record: Record) -> Iterator[str]:
             highest[key], where[key] = act.token, act.host
 
 
-def in_its_time(record: Record, witness: Observer) -> Iterator[str]:
+def in_its_time(record: Record, observer: Observer) -> Iterator[str]:
     """Check that no agent acts after its lease has ended or its epoch has been superseded."""
     for act in record.acts:
-        lease = witness.leases.get((act.name, act.token), 0)
-        ended = witness.ended_leases.get(lease)
+        lease = observer.leases.get((act.name, act.token), 0)
+        ended = observer.ended_leases.get(lease)
         if ended is not None and ended < act.at:
             yield (
                 f"{act.name} acted on {act.host} under token {act.token} at {act.at:.4f}; its "
                 f"lease had ended at {ended:.4f}"
             )
-        life = witness.lives.get((act.name, act.life))
+        life = observer.lives.get((act.name, act.life))
         for at, host, epoch in [] if life is None else life.places:
             if epoch > act.token and at < act.at:
                 yield (
@@ -133,12 +133,12 @@ def effects_apart(record: Record) -> Iterator[str]:
             latest = row if latest is None or row[1] > latest[1] else latest
 
 
-def strong_once(record: Record, witness: Observer) -> Iterator[str]:
+def strong_once(record: Record, observer: Observer) -> Iterator[str]:
     """Check that acknowledged strong writes appear once, refused ones never, and none twice.
 
     A write must also appear if a turn that read it has sent a message.
     """
-    counts = {life: Counter(map(int, log)) for life, log in witness.logs.items()}
+    counts = {life: Counter(map(int, log)) for life, log in observer.logs.items()}
     everywhere: Counter[int] = Counter()
     for one in counts.values():
         everywhere.update(one)
@@ -165,10 +165,10 @@ def strong_once(record: Record, witness: Observer) -> Iterator[str]:
             )
 
 
-def where_it_is_bound(record: Record, witness: Observer) -> Iterator[str]:
+def where_it_is_bound(record: Record, observer: Observer) -> Iterator[str]:
     """Check that each activation starts on the host to which the group assigned its epoch."""
     for row in record.activated:
-        life = witness.lives.get((row.name, row.life))
+        life = observer.lives.get((row.name, row.life))
         places = {} if life is None else {epoch: (at, host) for at, host, epoch in life.places}
         at, host = places.get(row.epoch, (0.0, "nobody"))
         if host != row.host or at > row.at:
@@ -178,10 +178,10 @@ def where_it_is_bound(record: Record, witness: Observer) -> Iterator[str]:
             )
 
 
-def fresh_checkpoints(record: Record, witness: Observer) -> Iterator[str]:
+def fresh_checkpoints(record: Record, observer: Observer) -> Iterator[str]:
     """Check that a restored checkpoint comes from the immediately preceding placement."""
     for name, life, kept, restored in record.restored:
-        row = witness.lives.get((name, life))
+        row = observer.lives.get((name, life))
         epochs = [] if row is None else [epoch for _, _, epoch in row.places]
         between = [epoch for epoch in epochs if kept < epoch < restored]
         if between:
@@ -191,34 +191,34 @@ def fresh_checkpoints(record: Record, witness: Observer) -> Iterator[str]:
             )
 
 
-def reminders_once(record: Record, witness: Observer) -> Iterator[str]:
+def reminders_once(record: Record, observer: Observer) -> Iterator[str]:
     """Check that every reminder fires. `strong_once` checks that it fires only once."""
     for call in record.calls.values():
         if call.kind != "ask" or call.outcome != "ok" or "remind_s" not in call.plan:
             continue
-        if call.id in witness.postponed:
+        if call.id in observer.postponed:
             continue
-        life = witness.lives[call.name, call.value[0]]
-        if life.ended is None and -call.id not in witness.logs.get(life.life, []):
+        life = observer.lives[call.name, call.value[0]]
+        if life.ended is None and -call.id not in observer.logs.get(life.life, []):
             yield f"the reminder that call {call.id} set in {call.name} did not fire"
 
 
-def failed_moves(record: Record, witness: Observer) -> Iterator[str]:
+def failed_moves(record: Record, observer: Observer) -> Iterator[str]:
     """Check that no agent moves if all calls that could have moved it said `not_applied`."""
     moves = [call for call in record.calls.values() if call.kind == "move"] + record.own_moves
-    for at, name, host in witness.moves:
+    for at, name, host in observer.moves:
         calls = [c for c in moves if (c.name, c.plan["to"]) == (name, host) and c.called <= at]
         calls = [call for call in calls if call.outcome != "ok" or at <= call.returned]
         if calls and all(call.outcome == "no" for call in calls):
             yield f"{name} moved to {host} at {at:.4f}, but the move failed: {calls[-1].reason}"
 
 
-def ends_have_reasons(record: Record, witness: Observer) -> Iterator[str]:
+def ends_have_reasons(record: Record, observer: Observer) -> Iterator[str]:
     """Check that an agent ends only when it is stopped, is replaced, or fails to start.
 
     A call that said `not_applied` is no reason.
     """
-    for row in witness.lives.values():
+    for row in observer.lives.values():
         if row.ended is not None and not _reason(record, row):
             yield (
                 f"incarnation {row.life} of {row.name} ended at {row.ended:.4f} "

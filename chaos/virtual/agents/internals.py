@@ -21,7 +21,7 @@ def engine_of(machine: Machine) -> AgentEngine:
 
 def lease_of(machine: Machine) -> HostLease:
     """Return the lease under which the host runs agents."""
-    return engine_of(machine).tenancy
+    return engine_of(machine).host_lease
 
 
 def in_memory(machine: Machine) -> dict[str, Activation]:

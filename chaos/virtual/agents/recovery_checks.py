@@ -37,9 +37,9 @@ async def report(machine: Machine, call: AgentCall) -> object:
 class RecoveryChecks:
     """The healing phase of one run, as a sequence of steps."""
 
-    def __init__(self, world: World, programs: Clients, record: Record, witness: Observer) -> None:
+    def __init__(self, world: World, programs: Clients, record: Record, observer: Observer) -> None:
         self._world, self._programs = world, programs
-        self._record, self._witness = record, witness
+        self._record, self._observer = record, observer
         self._asked: dict[tuple[str, str], AgentCall] = {}
         self._reports: dict[str, AgentCall] = {}
         self._sent: list[AgentCall] = []
@@ -78,7 +78,7 @@ class RecoveryChecks:
         return list(self._world.machines.values())
 
     def _living(self) -> list[str]:
-        return sorted(self._witness.present.keys() & self._programs.names)
+        return sorted(self._observer.present.keys() & self._programs.names)
 
     # --- recovery ---------------------------------------------------------------------------------
 
@@ -111,14 +111,14 @@ class RecoveryChecks:
         for call in self._record.calls.values():
             if call.kind == "ask" and call.outcome == "ok" and "remind_s" in call.plan:
                 life = call.value[0]
-                present = self._witness.present.get(call.name)
+                present = self._observer.present.get(call.name)
                 if present is None or present.life != life:
                     continue
-                if -call.id in self._witness.logs.get(life, []):
+                if -call.id in self._observer.logs.get(life, []):
                     continue
                 if not self._is_postponed(call):
                     return f"the reminder that call {call.id} set in {call.name}"
-                self._witness.postponed.add(call.id)
+                self._observer.postponed.add(call.id)
         return ""
 
     def _is_postponed(self, call: AgentCall) -> bool:
@@ -168,7 +168,7 @@ class RecoveryChecks:
         handled = {row.message for row in self._record.turns}
         restless = {
             life.name  # a delayed start or stop took effect
-            for life in self._witness.lives.values()
+            for life in self._observer.lives.values()
             if max(life.began, life.ended or 0.0) >= self._quiet_since - LATE_S
         }
         for call in self._sent:
@@ -198,7 +198,7 @@ class RecoveryChecks:
             if asked.outcome == "pending":
                 return f"{name} has not answered"
             life, answer = asked.value
-            known = self._witness.logs.get(life, [])
+            known = self._observer.logs.get(life, [])
             if answer != known[: len(answer)]:  # the list may have grown since
                 self._world.find(
                     f"{name} reports strong writes {answer[-5:]}, but the group has {known[-5:]}"
@@ -208,7 +208,7 @@ class RecoveryChecks:
     def _elsewhere(self) -> str:
         """Name an agent that is in memory on a host other than that of its binding."""
         for name in self._living():
-            record = self._witness.present[name]
+            record = self._observer.present[name]
             here = [
                 machine.id
                 for machine in self._machines

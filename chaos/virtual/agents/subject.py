@@ -37,10 +37,10 @@ class AgentsSubject(Subject):
         self.record = Record()
         rng = random.Random(f"register {options.seed}")
         self.register = OutsideRegister(world.queue, rng, self.record)
-        self.witness = Observer(lambda: world.now, world.find)
+        self.observer = Observer(lambda: world.now, world.find)
         self.watch = AgentInvariants(world)
         self.programs = Clients(world, self.mix, self.record)
-        self._healing: RecoveryChecks | None = None
+        self._recovery: RecoveryChecks | None = None
         self._applied = 0
         """The highest log index that any host has applied."""
 
@@ -79,7 +79,7 @@ class AgentsSubject(Subject):
                 for lease, ttl_ms, _ in state.machine.lease_changes:
                     if not ttl_ms:
                         self.watch.on_lease_ended(lease)
-                self.witness.on_first(state.machine, batches, applied)
+                self.observer.on_first(state.machine, batches, applied)
             return applied
 
         state.apply = apply_watched
@@ -115,19 +115,19 @@ class AgentsSubject(Subject):
         self.programs.stopped = True
 
     def missing(self) -> str:
-        if self._healing is None:
-            self._healing = RecoveryChecks(self.world, self.programs, self.record, self.witness)
-        return self._healing.missing()
+        if self._recovery is None:
+            self._recovery = RecoveryChecks(self.world, self.programs, self.record, self.observer)
+        return self._recovery.missing()
 
     def judge(self) -> list[str]:
-        return evaluate(self.record, self.witness)
+        return evaluate(self.record, self.observer)
 
     def counts(self) -> dict[str, int]:
         calls = self.record.calls.values()
         return {
             "answered": sum(call.kind == "ask" and call.outcome == "ok" for call in calls),
             "turns": len(self.record.turns),
-            "commits": self.witness.commits,
+            "commits": self.observer.commits,
             "moves": sum(call.kind == "move" and call.outcome == "ok" for call in calls),
-            "lives": len(self.witness.lives),
+            "lives": len(self.observer.lives),
         }

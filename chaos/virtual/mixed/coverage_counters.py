@@ -92,6 +92,6 @@ def _keys_move(world: World) -> bool:
         ring = host.runtime.stores.replica.ring
         if ring is None or ring.epoch == 1:
             continue
-        if ring.before is not None or not host.runtime.stores.rebalancer.dropping.handed_over():
+        if ring.before is not None or not host.runtime.stores.rebalancer.release.handed_over():
             return True
     return False

@@ -74,7 +74,7 @@ class HostView:
         return (
             self.running
             and host is not None
-            and host.runtime.stores.rebalancer.gaining.given_up > 0
+            and host.runtime.stores.rebalancer.acquisition.given_up > 0
         )
 
     # --- the disk ---------------------------------------------------------------------------------

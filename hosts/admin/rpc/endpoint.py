@@ -98,7 +98,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             _identify(request_handler.client, request)
             request_handler.announce()
             request_handler.is_old = ws.ws_protocol != frames.LARGE_PROTOCOL
-            call.host.survey.presence.on_connected(request_handler.client)
+            call.host.survey.clients.on_connected(request_handler.client)
             if all(
                 one in request.headers for one in (frames.NOTICES_HEADER, frames.HEARTBEATS_HEADER)
             ):
@@ -108,7 +108,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         trace.refused(request, str(error))
     finally:
         streams.discard(task)
-        call.host.survey.presence.on_disconnected(request_handler.client)
+        call.host.survey.clients.on_disconnected(request_handler.client)
         del request.app[CLIENTS][task]
         request.app[HEARTBEATS].discard(request_handler)
         for helper in helpers:

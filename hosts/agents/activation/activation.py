@@ -39,7 +39,12 @@ from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_e
 from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket_of
 from quorate.hosts.agents.activation.shared_commit import NO_COMMIT, LastCommit, SharedCommit
 from quorate.hosts.agents.activation.thread_pools import Pools
-from quorate.hosts.agents.activation.yielding import ASK_S, ROUND_S, SMOOTHING_RATIO, TurnGate
+from quorate.hosts.agents.activation.yielding import (
+    PROBE_INTERVAL_S,
+    ROUND_S,
+    SMOOTHING_RATIO,
+    TurnGate,
+)
 from quorate.hosts.model.classes import AgentClass, Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.failures import as_agent_error, text_of
@@ -171,7 +176,7 @@ class Activation:
     state: AgentState = field(init=False)
     """Set during activation."""
     _may_act: Callable[[], bool] = field(init=False)
-    _pace: TurnGate = field(init=False)
+    _gate: TurnGate = field(init=False)
 
     def __post_init__(self) -> None:
         self.name = self.record.name
@@ -184,7 +189,7 @@ class Activation:
         self.brought_up = self.host.context.loop.create_future()
         self.last_active = self.host.now()
         self._may_act = self.host.may_act
-        self._pace = self.host.pace
+        self._gate = self.host.gate
 
     # --- queries ----------------------------------------------------------------------------------
 
@@ -355,7 +360,7 @@ class Activation:
 
     async def _work(self) -> None:
         """Handle the messages in the mailbox, one at a time."""
-        host, now, pace, mailbox = self.host, self.host.now, self._pace, self.mailbox
+        host, now, gate, mailbox = self.host, self.host.now, self._gate, self.mailbox
         entered, batch_s = False, 0.0
         while self.status not in OVER:  # a turn may have swallowed the cancellation
             if not mailbox.queue or self.paused or not self.holds:
@@ -368,8 +373,8 @@ class Activation:
                 await self.pending.flush()
                 continue
             at = now()
-            if (at > pace.ask_at or pace.closed) and not entered:
-                await pace.enter(self, at)
+            if (at > gate.probe_at or gate.closed) and not entered:
+                await gate.enter(self, at)
                 entered = True
                 continue
             message = mailbox.pop(at)
@@ -387,11 +392,11 @@ class Activation:
                 continue
             if method is not None and method.shared:
                 self._begin_shared(message, method)
-                batch_s += self.cpu_s or ASK_S
+                batch_s += self.cpu_s or PROBE_INTERVAL_S
                 if mailbox.queue and batch_s > ROUND_S:  # only waiting calls can still be refused
                     batch_s = 0.0
-                    await asyncio.sleep(min(self.cpu_s or ASK_S, ROUND_S))
-                    if not pace.closed:  # these calls wait instead of computing
+                    await asyncio.sleep(min(self.cpu_s or PROBE_INTERVAL_S, ROUND_S))
+                    if not gate.closed:  # these calls wait instead of computing
                         self.cpu_s *= 1 - SMOOTHING_RATIO
             else:
                 await self._exclusive(message, method, at)
@@ -474,7 +479,7 @@ class Activation:
     async def _exclusive(
         self, message: Message, method: Method | None, began: float, marks: list[Any] | None = None
     ) -> None:
-        now, pace = self.host.now, self._pace
+        now, gate = self.host.now, self._gate
         turn = self.turn = Turn(self, message, began, shared=False)
         limit_s = self.cls.cls.turn_timeout_s
         if self.cls.terms and method is not None and method.timeout_s is not None:
@@ -495,8 +500,8 @@ class Activation:
         else:
             work = self._run_seen(turn, message, method)
         # Measuring would slow down short turns, and a hook says nothing about the methods.
-        if (pace.closed or self.cpu_s > ASK_S) and self.status is not Status.STARTING:
-            work = pace.drive(self, turn, work)
+        if (gate.closed or self.cpu_s > PROBE_INTERVAL_S) and self.status is not Status.STARTING:
+            work = gate.drive(self, turn, work)
         meter = self.meter
         try:
             ok, value = True, await (work if meter is None else meter.drive(work))
@@ -525,10 +530,10 @@ class Activation:
         current_turn.set(None)
         self.turns += 1
         at = self.last_active = now()
-        if at > pace.until and pace.asked:
-            pace.closed = True
+        if at > gate.round_ends_at and gate.is_probing:
+            gate.closed = True
         self.busy_s += at - began
-        if self.mailbox.backlog or pace.is_saturated:
+        if self.mailbox.backlog or gate.is_saturated:
             self.mailbox.admission().on_finish(ticket_of(message), began, at)
         if self.pending is not None:
             self.pending.hold(turn, ok, value)
@@ -709,19 +714,19 @@ class Activation:
         current_turn.set(turn)
         if message.chain:  # the caller's task may have created this one
             belong_to(self)
-        now, pace, ok = self.host.now, self._pace, False
+        now, gate, ok = self.host.now, self._gate, False
         at = began = now()
         try:
-            if at > pace.ask_at or pace.closed or self.at_gate:
-                await pace.enter(self, at)
+            if at > gate.probe_at or gate.closed or self.at_gate:
+                await gate.enter(self, at)
                 at = now()
             if message.ended or self.mailbox.expire(message, at):
                 return
             turn.started_at = at
             run = self._run if message.options is None and not in_use() else self._run_seen
             work, meter = run(turn, message, method), self.meter
-            if pace.closed or self.cpu_s > ASK_S or len(self.shared_turns) > 1:
-                work = pace.drive(self, turn, work)
+            if gate.closed or self.cpu_s > PROBE_INTERVAL_S or len(self.shared_turns) > 1:
+                work = gate.drive(self, turn, work)
             ok, value = True, await (work if meter is None else meter.drive(work))
             self._end(message, True, value)
         except BaseException as error:  # any exception ends the turn, but not the host
@@ -739,12 +744,12 @@ class Activation:
             if message.shared_turn is turn:  # otherwise it was rerouted to a later activation
                 message.shared_turn = None
             at = self.last_active = now()
-            if self.mailbox.backlog or pace.is_saturated:
+            if self.mailbox.backlog or gate.is_saturated:
                 self.mailbox.admission().on_finish(ticket_of(message), began, at)
             if message.timing is not None:
                 message.timing.add(at - message.came_at, ok)
-            if at > pace.until and pace.asked:
-                pace.closed = True
+            if at > gate.round_ends_at and gate.is_probing:
+                gate.closed = True
             if self._still is not None:
                 resolve(self._still)
 

@@ -67,7 +67,7 @@ class Activations:
     """The activations of one host. It implements `ActivationHost` for them.
 
     `on_dead` records an unhandled tell. `reroute(name, message)` sends back
-    a message that did not start here. `on_broke(activation, error)` reports a failed
+    a message that did not start here. `on_failed(activation, error)` reports a failed
     activation. `on_rebound(activation, record)` reports a later binding to any host.
     `stand_in(record)` returns the temporary instance to use without a majority. For the others,
     see `ActivationHost`.
@@ -84,7 +84,7 @@ class Activations:
     reroute: Callable[[str, Message], None]
     repair_of: Callable[[Activation], Work | None]
     on_started: Callable[[Activation], None]
-    on_broke: Callable[[Activation, QuorateError], None]
+    on_failed: Callable[[Activation, QuorateError], None]
     on_corrupt: Callable[[Activation, QuorateError], None]
     on_rebound: Callable[[Activation, AgentRecord], None]
     on_asked: Callable[[Activation, Message], bool]
@@ -92,7 +92,7 @@ class Activations:
 
     def __post_init__(self) -> None:
         self.now = self.context.group.clock.monotonic
-        self.pace = TurnGate(self.context.loop, self.now)
+        self.gate = TurnGate(self.context.loop, self.now)
         self.mailboxes = LineStatistics()
         has_threads = isinstance(self.context.group.clock, SystemClock)  # the simulator has none
         self.pools = Pools(self.context.loop, self.now, self.classes.pools, has_threads)
@@ -163,9 +163,9 @@ class Activations:
             raise StartFailed(f"agent {target!r} did not start, and is being stopped")
         for gate in self.gates:
             gate(target)
-        return self.bring_up(record)
+        return self.activate(record)
 
-    def bring_up(self, record: AgentRecord) -> Activation:
+    def activate(self, record: AgentRecord) -> Activation:
         """Create an activation for a binding to this host. Raises `UnknownClass`, `UsageError`."""
         activation = Activation(self, record, self.classes.find(record.kind), spec_of(record.spec))
         key = (record.name, record.life)
@@ -209,7 +209,7 @@ class Activations:
             reason = reason_of(cause, REASON_CHARS_MAX, counts=activation.start_counts)
             self._spawn(self._stop_binding(activation, reason))
         else:
-            self.on_broke(activation, cause)
+            self.on_failed(activation, cause)
 
     async def _stop_binding(self, activation: Activation, reason: str) -> None:
         """Stop an agent in the Raft group, retrying until the lease would have expired anyway.
@@ -252,13 +252,13 @@ class Activations:
                 self.forget(name, record.life)  # the source may have failed to cancel the move
             if activation is None:
                 if mine and self._wanted(record):
-                    self._bring_up_quietly(record)
+                    self._activate_quietly(record)
             elif activation.life == record.life and (mine or activation.epoch == record.epoch):
                 activation.take(record)
             elif activation.epoch < record.epoch:
                 self.on_rebound(activation, record)
                 if mine and name not in self.live and self._wanted(record):
-                    self._bring_up_quietly(record)
+                    self._activate_quietly(record)
 
     def _wanted(self, record: AgentRecord) -> bool:
         """Return whether the agent must be activated without waiting for a message."""
@@ -269,9 +269,9 @@ class Activations:
         cls = self.classes.get(record.kind)
         return record.status == "placed" and cls is not None and cls.cls.eager
 
-    def _bring_up_quietly(self, record: AgentRecord) -> None:
+    def _activate_quietly(self, record: AgentRecord) -> None:
         try:
-            self.bring_up(record)
+            self.activate(record)
         except UsageError as error:
             self.context.on_problem(f"agent {record.name!r}: {error}")
             if record.status == "starting":

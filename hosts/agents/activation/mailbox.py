@@ -15,7 +15,7 @@ from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics
 from quorate.core.errors import MailboxFull, Moved, QuorateError, Timeout
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox, rank_of
-from quorate.hosts.agents.activation.yielding import ASK_S, GatedAgent, TurnGate
+from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S, GatedAgent, TurnGate
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.context import AgentContext
@@ -46,7 +46,7 @@ class MailboxHost(Protocol):
     """The services that a mailbox needs from its host."""
 
     context: AgentContext
-    pace: TurnGate
+    gate: TurnGate
     mailboxes: LineStatistics
 
     def now(self) -> float: ...
@@ -95,11 +95,11 @@ class Mailbox:
         has_terms = message.options or owner.cls.terms
         if has_terms and message.kind == "ask" and not owner.host.on_asked(owner, message):
             return False
-        is_busy = self.queue and (self.backlog or owner.host.pace.is_saturated)
+        is_busy = self.queue and (self.backlog or owner.host.gate.is_saturated)
         if is_busy and (refusal := self.admission().on_arrival(ticket_of(message))):
             message.fail(refusal)
             return False
-        may_wait = message.origin and (self.queue or owner.turn or owner.host.pace.closed)
+        may_wait = message.origin and (self.queue or owner.turn or owner.host.gate.closed)
         if may_wait and (notice_at := ticket_of(message).notice_at) < math.inf:
             notice = _RefusalNotice(self, message)
             message.notice = notice, owner.host.context.group.deadlines.add(notice_at, notice)
@@ -156,9 +156,11 @@ class Mailbox:
 
     def admission(self) -> Admission:
         """Return the admission of the line that delays this agent: the host's, or its own."""
-        owner, pace = self._owner, self._owner.host.pace
-        if pace.is_saturated and not 0 < owner.cpu_s < ASK_S:  # short turns hardly wait for it
-            return pace.admission
+        owner, gate = self._owner, self._owner.host.gate
+        if (
+            gate.is_saturated and not 0 < owner.cpu_s < PROBE_INTERVAL_S
+        ):  # short turns hardly wait for it
+            return gate.admission
         if self.backlog is None:
             self.backlog = Admission(f"agent {owner.name!r}", owner.host.mailboxes)
         return self.backlog

@@ -63,8 +63,8 @@ class AgentRpc:
 
     context: AgentContext
     parts: AgentParts
-    supervisor: HealthMonitor
-    goals: LatencyTargets
+    health_monitor: HealthMonitor
+    latency_targets: LatencyTargets
     drainer: Drain
     is_moving: Callable[[str], bool]
     check_hosts: Callable[[], None]
@@ -121,9 +121,9 @@ class AgentRpc:
         shown: dict[str, Any]
         if activation is not None:
             shown = activation.describe()
-            shown["health"] = self.supervisor.of(activation)
-            if goals := self.goals.of(activation.cls):
-                shown["goals"] = goals
+            shown["health"] = self.health_monitor.of(activation)
+            if latency_targets := self.latency_targets.of(activation.cls):
+                shown["goals"] = latency_targets
             shown["queued"] = [
                 {
                     "method": m.method,
@@ -143,7 +143,7 @@ class AgentRpc:
                 status = record.status
             shown = {"name": name, "status": status, "epoch": record.epoch, "life": record.life}
             shown |= {"kind": record.kind, "mailbox": 0, "queued": []}
-        if failure := self.supervisor.last_failure(name, shown["life"]):
+        if failure := self.health_monitor.last_failure(name, shown["life"]):
             shown["last_failure"] = failure
         shown["host"] = self._host_id
         return shown

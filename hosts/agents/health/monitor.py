@@ -55,7 +55,7 @@ class _MonitoredAgent:
     checked_at: float
     backed_up_at: float
     checked_turns: int
-    track: HealthHistory = field(default_factory=HealthHistory)
+    history: HealthHistory = field(default_factory=HealthHistory)
     used_s: float = 0.0
     quiet: int = 0
     """The number of consecutive samples in which it was idle."""
@@ -80,7 +80,7 @@ class HealthMonitor:
     context: AgentContext
     live: Mapping[str, Activation]
     restarts: Restarts
-    backups: StateCopies
+    state_copies: StateCopies
 
     def __post_init__(self) -> None:
         self._now = self.context.group.clock.monotonic
@@ -128,12 +128,12 @@ class HealthMonitor:
             return
         if now <= seen.at:
             return
-        actions = evaluate(seen.track, self._measure(activation, seen, now))
+        actions = evaluate(seen.history, self._measure(activation, seen, now))
         seen.corrupt = ""
         for action in actions:
             self._do(activation, seen, action)
         self._check_later(activation, seen, now)
-        seen.quiet = seen.quiet + 1 if idle and not seen.track.findings else 0
+        seen.quiet = seen.quiet + 1 if idle and not seen.history.findings else 0
         if seen.quiet > QUIET_CHECKS and cls.memory_mb is None and not _is_checked(activation):
             activation.meter = None
             self._seen.pop(activation, None)
@@ -230,14 +230,14 @@ class HealthMonitor:
         self, activation: Activation, seen: _MonitoredAgent, copies: bool, _: AgentHooks
     ) -> None:
         if seen.suspect:
-            seen.corrupt = await self.backups.check(activation)
+            seen.corrupt = await self.state_copies.check(activation)
         elif _has_check(activation):
-            seen.corrupt = await self.backups.ask(activation)
+            seen.corrupt = await self.state_copies.ask(activation)
         seen.suspect = False
         if seen.corrupt or not copies:
             return
         seen.backed_up_at = self._now()
-        await self.backups.take(activation)
+        await self.state_copies.take(activation)
         seen.backed_up_commits = activation.commits + 1  # including this turn
 
     def _on_checked(
@@ -265,7 +265,7 @@ class HealthMonitor:
             self._clean_up(activation)
         elif action.remedy in ("restart", "restore"):
             restores = action.remedy == "restore"
-            repair = partial(_restored, self.backups, action.text) if restores else None
+            repair = partial(_restored, self.state_copies, action.text) if restores else None
             self.restarts.restart(activation, f"{action.finding}: {action.text}", repair)
 
     def _clean_up(self, activation: Activation) -> None:
@@ -282,7 +282,7 @@ class HealthMonitor:
         """Return an agent's health as plain values."""
         seen = self._seen.get(activation)
         return {
-            "findings": [] if seen is None else list(seen.track.findings),
+            "findings": [] if seen is None else list(seen.history.findings),
             "throttle_s": activation.throttle_s,
             "used_bytes": _state_bytes(activation) + (0 if seen is None else seen.weight_bytes),
         }
@@ -301,7 +301,7 @@ class HealthMonitor:
             "watched": len(self._seen),
             "loop_lag_s": round(max(self._lag_s, self._lag_before_s), 4),
             **{f"{name}_total": count for name, count in self._counts.items()},
-            **self.backups.statistics(),
+            **self.state_copies.statistics(),
         }
 
 
@@ -322,6 +322,6 @@ def _is_checked(activation: Activation) -> bool:
     return activation.cls.cls.backup_s is not None or _has_check(activation)
 
 
-async def _restored(backups: StateCopies, why: str, agent: AgentHooks) -> None:
+async def _restored(state_copies: StateCopies, why: str, agent: AgentHooks) -> None:
     activation: Any = agent._activation  # pyright: ignore[reportPrivateUsage]
-    await backups.restore(activation, why)
+    await state_copies.restore(activation, why)

@@ -96,7 +96,7 @@ def _is_permanent(error: QuorateError) -> bool:
 class Restarts:
     """Restarts the agents of one host.
 
-    `let_go(activation)` ends an activation and reroutes its waiting messages. `vouch(name, epoch,
+    `deactivate(activation)` ends an activation and reroutes its waiting messages. `vouch(name, epoch,
     next_epoch)` keeps the agent's earlier messages valid.
     """
 
@@ -104,8 +104,8 @@ class Restarts:
     bindings: Bindings
     this_host: DeliveryHost
     _: KW_ONLY
-    let_go: Callable[[Activation], None]
-    vouch: Callable[[str, int, int], None]
+    deactivate: Callable[[Activation], None]
+    on_left: Callable[[str, int, int], None]
 
     def __post_init__(self) -> None:
         self._group = self.context.group
@@ -132,7 +132,7 @@ class Restarts:
 
         self.context.error_log.failed(_activating(name), error, is_pending=is_here)
 
-    def on_broke(self, activation: Activation, error: QuorateError) -> None:
+    def on_failed(self, activation: Activation, error: QuorateError) -> None:
         """Handle a failed activation of an agent that is still bound to this host."""
         self._report_error(activation.name, error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
@@ -167,7 +167,7 @@ class Restarts:
             self._later(activation, why, wait_s, fresh=True)
         else:
             self._give_up(activation, why)
-        self.let_go(activation)
+        self.deactivate(activation)
 
     def _next_s(self, activation: Activation) -> float | None:
         """Count a restart and return its backoff, or None if the limit is reached."""
@@ -219,7 +219,7 @@ class Restarts:
             return
         self._counts["restarts"] += 1
         try:
-            self.this_host.bring_up(name)
+            self.this_host.activate(name)
         except QuorateError as error:  # the next message retries the activation
             self._report_error(name, error)
 
@@ -239,7 +239,7 @@ class Restarts:
                 self._report_error(name, error)
                 await asyncio.sleep(AGAIN_S)
                 continue
-            self.vouch(name, epoch, bound.epoch)
+            self.on_left(name, epoch, bound.epoch)
             return
 
     def check(self, name: str) -> None:
@@ -252,7 +252,7 @@ class Restarts:
         """Return the state repair that must run before any other turn, if there is one."""
         return self._repairs.get((activation.name, activation.life))
 
-    def on_brought_up(self, activation: Activation) -> None:
+    def on_started(self, activation: Activation) -> None:
         """Record a successful activation. Earlier restarts still count until their window ends."""
         self.context.error_log.succeeded(_activating(activation.name))
         if self._repairs or self._transient_failures:

@@ -105,88 +105,88 @@ class HealthHistory:
         return found
 
 
-def evaluate(track: HealthHistory, sample: HealthSample) -> list[RemedyAction]:
-    """Update `track` with a sample, and return the remedies to apply."""
+def evaluate(history: HealthHistory, sample: HealthSample) -> list[RemedyAction]:
+    """Update `history` with a sample, and return the remedies to apply."""
     if sample.corrupt:
         return [RemedyAction("corrupted_state", "restore", sample.corrupt)]
-    actions: list[RemedyAction | None] = [_memory(track, sample)]
+    actions: list[RemedyAction | None] = [_memory(history, sample)]
     if not sample.late:
-        actions += [_cpu(track, sample), _responding(track, sample)]
+        actions += [_cpu(history, sample), _responding(history, sample)]
     else:
-        track.stuck = track.overdue = 0
-        track.turns = sample.turns
+        history.stuck = history.overdue = 0
+        history.turns = sample.turns
         if sample.busy_ratio >= CPU_HIGH_RATIO:
-            actions.append(_cpu(track, sample))
+            actions.append(_cpu(history, sample))
         else:
-            track.cpu_high = 0
+            history.cpu_high = 0
     return [action for action in actions if action is not None]
 
 
-def _memory(track: HealthHistory, sample: HealthSample) -> RemedyAction | None:
+def _memory(history: HealthHistory, sample: HealthSample) -> RemedyAction | None:
     allowed = sample.allowed_bytes
     if not allowed or sample.used_bytes < MEMORY_FINE_RATIO * allowed:
-        track.memory_high = False
-        track.cleanups = 0
+        history.memory_high = False
+        history.cleanups = 0
         return None
     if sample.used_bytes < MEMORY_HIGH_RATIO * allowed:
         return None
     text = f"it uses {sample.used_bytes} of {allowed} bytes"
-    if track.memory_high and sample.at - track.cleaned_at < CLEAN_AGAIN_S:
+    if history.memory_high and sample.at - history.cleaned_at < CLEAN_AGAIN_S:
         return None
-    track.memory_high = True
-    track.cleaned_at = sample.at
-    if track.cleanups >= CLEANUPS_MAX and sample.used_bytes > allowed:
-        track.cleanups = 0
+    history.memory_high = True
+    history.cleaned_at = sample.at
+    if history.cleanups >= CLEANUPS_MAX and sample.used_bytes > allowed:
+        history.cleanups = 0
         return RemedyAction(
             "high_memory", "restart", f"{text}, even after {CLEANUPS_MAX} calls of on_cleanup"
         )
-    track.cleanups += 1
+    history.cleanups += 1
     return RemedyAction("high_memory", "clean_up", text)
 
 
-def _cpu(track: HealthHistory, sample: HealthSample) -> RemedyAction | None:
+def _cpu(history: HealthHistory, sample: HealthSample) -> RemedyAction | None:
     if sample.busy_ratio >= CPU_HIGH_RATIO and sample.lag_s >= LAG_HIGH_S:
-        track.cpu_high += 1
-        track.cpu_fine = 0
+        history.cpu_high += 1
+        history.cpu_fine = 0
     elif sample.busy_ratio < CPU_FINE_RATIO:
-        track.cpu_fine += 1
-        track.cpu_high = 0
+        history.cpu_fine += 1
+        history.cpu_high = 0
     else:
-        track.cpu_high = track.cpu_fine = 0
-    before = track.throttle_s
-    if track.cpu_high >= CPU_CHECKS and before < THROTTLE_LONGEST_S:
-        track.cpu_high = 0
-        track.throttle_s = min(THROTTLE_LONGEST_S, max(THROTTLE_FIRST_S, 2 * before))
-    elif before and track.cpu_fine >= CPU_CHECKS:
-        track.cpu_fine = 0
-        track.throttle_s = before / 2 if before / 2 >= THROTTLE_FIRST_S else 0.0
+        history.cpu_high = history.cpu_fine = 0
+    before = history.throttle_s
+    if history.cpu_high >= CPU_CHECKS and before < THROTTLE_LONGEST_S:
+        history.cpu_high = 0
+        history.throttle_s = min(THROTTLE_LONGEST_S, max(THROTTLE_FIRST_S, 2 * before))
+    elif before and history.cpu_fine >= CPU_CHECKS:
+        history.cpu_fine = 0
+        history.throttle_s = before / 2 if before / 2 >= THROTTLE_FIRST_S else 0.0
     else:
         return None
     text = f"it uses {sample.busy_ratio:.0%} of the loop, others wait up to {sample.lag_s:.3f} s"
-    return RemedyAction("high_cpu", "throttle", text, track.throttle_s)
+    return RemedyAction("high_cpu", "throttle", text, history.throttle_s)
 
 
-def _responding(track: HealthHistory, sample: HealthSample) -> RemedyAction | None:
+def _responding(history: HealthHistory, sample: HealthSample) -> RemedyAction | None:
     limit_s = sample.turn_limit_s
     if limit_s is not None and sample.running_s > limit_s + TURN_GRACE_S:
-        track.overdue += 1
+        history.overdue += 1
     else:
-        track.overdue = 0
+        history.overdue = 0
     moved = (
-        sample.turns != track.turns or sample.running_s or not sample.queued or not sample.may_run
+        sample.turns != history.turns or sample.running_s or not sample.queued or not sample.may_run
     )
-    track.stuck = 0 if moved else track.stuck + 1
-    track.turns = sample.turns
-    if track.overdue > 1:
-        track.overdue = 0
+    history.stuck = 0 if moved else history.stuck + 1
+    history.turns = sample.turns
+    if history.overdue > 1:
+        history.overdue = 0
         return RemedyAction(
             "unresponsive",
             "restart",
             f"a turn has run for {sample.running_s:.1f} s and does not end, although it was "
             "interrupted",
         )
-    if track.stuck >= STUCK_CHECKS:
-        track.stuck = 0
+    if history.stuck >= STUCK_CHECKS:
+        history.stuck = 0
         return RemedyAction(
             "unresponsive", "restart", f"{sample.queued} messages are waiting, but no turn starts"
         )

@@ -85,21 +85,21 @@ class Calls:
         """Local agent -> the tells that were held for it in this iteration of the event loop."""
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
-        self.finder = MessageRouter(context, parts, stand_in=stand_in)
-        self._pending, self._holds = self.finder.pending, self.finder.holds
-        self._routes = self.finder.routes
+        self.router = MessageRouter(context, parts, stand_in=stand_in)
+        self._pending, self._holds = self.router.pending, self.router.holds
+        self._routes = self.router.routes
         self._group, release = context.group, context.group.once.tracker.release
-        self._repeats = AskRetries(
+        self._retries = AskRetries(
             context.loop, context.group.rng, self._timeout_s, self.ask, interceptor, release
         )
-        self.named = self._repeats.named
-        giving_up = self.giving_up = CallCanceller(context, parts, self._pending)
-        self.put_off, self.stop_turn = giving_up.put_off, giving_up.stop_turn
-        self.tell_host_of = giving_up.tell_host_of
+        self.named = self._retries.named
+        canceller = self.canceller = CallCanceller(context, parts, self._pending)
+        self.put_off, self.stop_turn = canceller.put_off, canceller.stop_turn
+        self.tell_host_of = canceller.tell_host_of
         self.guaranteed = GuaranteedSender(context, parts, self.ask)
         self.interceptor = interceptor
         self.runs: StartedRuns
-        self.dispatch, self.forget = self.finder.dispatch, self.finder.forget
+        self.dispatch, self.forget = self.router.dispatch, self.router.forget
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -120,7 +120,7 @@ class Calls:
         if method in self._checked:
             method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and is_repeated(options):
-            return self._repeats.ask(target, method, args, kwargs, options)
+            return self._retries.ask(target, method, args, kwargs, options)
         future = self._own_loop.create_future()
         if self.asks >= self.asks_max:
             raise self._too_many(target, method)
@@ -263,7 +263,7 @@ class Calls:
                     message.options = {**(options or {}), "on_cancel": "stop"}
                     message.stops = True
                 if message.stops:
-                    turn.on_closed.append(lambda: self.giving_up.end_with(turn, message))
+                    turn.on_closed.append(lambda: self.canceller.end_with(turn, message))
         return message
 
     def _hold(self, message: OutgoingMessage, send: Callable[[str, OutgoingMessage], None]) -> bool:
@@ -315,7 +315,7 @@ class Calls:
         ):
             try:
                 activation.accept(message)
-                activation.heard[self.finder.process] = self.finder.last_id
+                activation.heard[self.router.process] = self.router.last_id
                 self._counts["at_once"] += 1
                 return
             except Fenced:
@@ -363,7 +363,7 @@ class Calls:
         if (message := self._pending.get(id_)) is not None:
             self._counts["moved"] += 1
             self.forget(message)
-            self.finder.came_back(message.target, message, peer, (host, epoch))
+            self.router.came_back(message.target, message, peer, (host, epoch))
 
     def on_returned(self, peer: str, host: str, epoch: int, parts: wire.Envelope) -> None:
         """Reroute a tell that a host returned unhandled."""
@@ -382,7 +382,7 @@ class Calls:
         message.id, message.body = parts[1], parts[5]
         message.sender = Sender(self._host_id, parts[6], parts[7])
         message.deadline = self.now() + parts[9] / 1000
-        self.finder.came_back(parts[2], message, peer, (host, epoch))
+        self.router.came_back(parts[2], message, peer, (host, epoch))
 
     def on_left(self, name: str, epoch: int, next_epoch: int) -> None:
         """Record that an agent moved away, so that the messages it sent earlier stay valid."""
@@ -404,7 +404,7 @@ class Calls:
                     "broke before it answered"
                 )
             )
-        self.finder.on_peer_down(peer)
+        self.router.on_peer_down(peer)
 
     def on_late(self, message: OutgoingMessage) -> None:
         """Fail a message whose deadline has passed, or stop its turn first."""
@@ -421,12 +421,12 @@ class Calls:
                 OutcomeUnknown(f"{what}: host {message.peer!r} did not answer by the deadline")
             )
             return
-        refusal = self.finder.full_link_error(message.target, message)
-        message.fail(refusal or self.giving_up.late_error(message, what))
+        refusal = self.router.full_link_error(message.target, message)
+        message.fail(refusal or self.canceller.late_error(message, what))
 
     def sweep(self) -> None:
         """Discard old routing information."""
-        self.finder.sweep()
+        self.router.sweep()
         self.breakers.sweep(self.now())
         while len(self._left) > LEFT_KEPT:
             del self._left[next(iter(self._left))]
@@ -438,7 +438,7 @@ class Calls:
         if self._stopped is not None:
             return
         self._stopped = error or Stopped("the host is stopped or stopping")
-        self._repeats.stop()
+        self._retries.stop()
         self.guaranteed.stop()
         for message in list(self._pending.values()):
             what = f"agent {message.target!r}, {message.method}"
@@ -446,13 +446,13 @@ class Calls:
         self._pending.clear()
         for activation in self._live.values():
             end_asks(activation)
-        self.finder.stop()
+        self.router.stop()
 
     async def wait_stopped(self) -> None:
-        await self.finder.wait_stopped()
-        await self._repeats.wait_stopped()
+        await self.router.wait_stopped()
+        await self._retries.wait_stopped()
         await self.guaranteed.wait_stopped()
 
     def statistics(self) -> dict[str, object]:
         counts = {f"{name}_total": count for name, count in self._counts.items()}
-        return {**self.finder.statistics(), **self.guaranteed.statistics(), **counts}
+        return {**self.router.statistics(), **self.guaranteed.statistics(), **counts}

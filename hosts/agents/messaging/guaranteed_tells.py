@@ -253,7 +253,7 @@ class GuaranteedSender:
         self._waiting = self._waiting_bytes = 0
         self._stopped = False
         now, timeout_s = self._group.clock.monotonic, context.settings.timeout_s
-        self._acknowledging = RedeliveryLoop(now, lambda: self._stopped, self._group, timeout_s)
+        self._redelivery = RedeliveryLoop(now, lambda: self._stopped, self._group, timeout_s)
 
     def tell(
         self,
@@ -391,7 +391,7 @@ class GuaranteedSender:
 
         if gate := letter.gate:
             await gate.flush()
-        error = (gate and gate.error) or await self._acknowledging.deliver(
+        error = (gate and gate.error) or await self._redelivery.deliver(
             send, letter.target, letter.options, letter.retry, letter.sent_at
         )
         if error is not None:

@@ -134,7 +134,7 @@ class Inbox:
         elif kind == wire.FLUSH:
             self._on_flush(parts)
         elif kind == wire.FLUSHED:
-            calls.finder.on_flushed(parts[1], parts[2], parts[3])
+            calls.router.on_flushed(parts[1], parts[2], parts[3])
         elif kind == wire.OPEN:
             self._on_open(parts)
         elif kind == wire.FORWARD:
@@ -149,7 +149,7 @@ class Inbox:
         elif kind == wire.READ:
             self.on_read(peer, parts[1], parts[2])
         elif kind == wire.TERMS:
-            calls.giving_up.on_terms(peer, parts[1], parts[2], parts[3])
+            calls.canceller.on_terms(peer, parts[1], parts[2], parts[3])
         else:
             self.on_cancel(parts)
 
@@ -307,7 +307,7 @@ class Inbox:
             left = Moved(f"agent {name!r} left host {self._host_id!r}")
             self._give_back(origin.host, self._parts(name, 0, message), left)
         else:
-            self._calls.finder.came_back(name, message)
+            self._calls.router.came_back(name, message)
 
     def _restore_time(self, message: Message) -> None:
         """Give a tell back the time that it spent in a mailbox, to find its agent again."""
@@ -344,7 +344,7 @@ class Inbox:
                 forward.origins[origin.host] = message.id
             self._forward(origin.host, self._parts(name, epoch, message), message.hops, host)
         else:
-            self._calls.finder.send_to(name, host, epoch, message)
+            self._calls.router.send_to(name, host, epoch, message)
 
     def stays(self, name: str) -> None:
         """Answer the flushes that waited for a move that was abandoned."""

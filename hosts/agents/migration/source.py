@@ -71,7 +71,7 @@ COMING_S: Final = 2.0
 class MigrationSource:
     """Moves agents away from one host.
 
-    `check_hosts()` reloads the host rows. `vouch(name, epoch, next_epoch)` keeps the agent's
+    `check_hosts()` reloads the host rows. `on_left(name, epoch, next_epoch)` keeps the agent's
     earlier messages valid. `carry(name, life, to, until)` transfers its finished streams. Tests
     inject faults with `on_step(name, step)`.
     """
@@ -81,7 +81,7 @@ class MigrationSource:
     inbox: Inbox
     runs: LocalRuns
     check_hosts: Callable[[], None]
-    vouch: Callable[[str, int, int], None]
+    on_left: Callable[[str, int, int], None]
     carry: Callable[[str, int, str, float], Awaitable[None]]
 
     def __post_init__(self) -> None:
@@ -386,7 +386,7 @@ class MigrationSource:
         if self._moving.pop(name, None) is None:
             return
         self._counts["moved"] += 1
-        self.vouch(name, former.epoch, record.epoch)
+        self.on_left(name, former.epoch, record.epoch)
         activation = self.parts.activations.take_away(name)
         waiting = [] if activation is None else activation.drop(LifecycleEvent.MOVED)
         self.inbox.hand_on(former, record, waiting)

@@ -70,7 +70,7 @@ class DownNotices(Deliveries):
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         try:
-            return _policy(self._this_host.bring_up(delivery.name).cls.cls)
+            return _policy(self._this_host.activate(delivery.name).cls.cls)
         except QuorateError:  # the agent is being restarted
             return RETRY
 

@@ -140,7 +140,7 @@ class Minority:
             return None
         here = self.parts.activations.live.get(record.name)
         if here is None:
-            here = self.parts.activations.bring_up(record._replace(status="placed"))
+            here = self.parts.activations.activate(record._replace(status="placed"))
             self._go_on(here, self.policy_of(record), stands_in=True)
         return here
 

@@ -56,10 +56,10 @@ class Placement:
         self.meter = LoadMeter(context, probe, lambda: self.candidates.on_load())
         self.occupancy = Occupancy(lambda: group.machine, clock=clock, scheduler=scheduler)
         self.candidates = Candidates(context, hosts, self.occupancy, self.meter)
-        self.replacer = FailoverPlacer(context, bindings, self.candidates)
-        self.replacer.on_unplaced = MissingClasses(context, hosts).on_unplaced
+        self.failover = FailoverPlacer(context, bindings, self.candidates)
+        self.failover.on_unplaced = MissingClasses(context, hosts).on_unplaced
         self.balancer = Balancer(
-            group, self.candidates, context.loop, move=move, is_quiet=lambda: self.replacer.idle
+            group, self.candidates, context.loop, move=move, is_quiet=lambda: self.failover.idle
         )
 
     # --- lifecycle and events ---------------------------------------------------------------------
@@ -68,41 +68,41 @@ class Placement:
         self.meter.start()
         self.occupancy.start()
         self.balancer.start()
-        self.replacer.on_leader()
+        self.failover.on_leader()
 
     def stop(self) -> None:
-        for part in (self.meter, self.occupancy, self.replacer, self.balancer):
+        for part in (self.meter, self.occupancy, self.failover, self.balancer):
             part.stop()
 
     async def wait_stopped(self) -> None:
-        await self.replacer.wait_stopped()
+        await self.failover.wait_stopped()
         await self.balancer.wait_stopped()
 
     def on_beat(self) -> None:
         """Do the periodic work. Called a few times a second."""
         self._beats += 1
-        self.replacer.on_leader()
+        self.failover.on_leader()
         if self._beats % SWEEP_BEATS == 0:
             self.occupancy.sweep()
-            self.replacer.on_time()
+            self.failover.on_time()
 
     def on_applied(self, changes: Sequence[Change]) -> None:
         self.occupancy.on_changes(changes)
-        self.replacer.on_changes(changes)
+        self.failover.on_changes(changes)
 
     def on_hosts(self) -> None:
-        self.replacer.check()
+        self.failover.check()
 
     def on_snapshot_installed(self) -> None:
         self.occupancy.start()
-        self.replacer.check()
+        self.failover.check()
 
     def on_leader(self) -> None:
-        self.replacer.on_leader()
+        self.failover.on_leader()
 
     def on_peer(self, peer: str, *, up: bool) -> None:
         self.candidates.on_peer()
-        self.replacer.on_peer(peer, up=up)
+        self.failover.on_peer(peer, up=up)
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle another host's load report. Raises `ProtocolError`."""
@@ -119,7 +119,7 @@ class Placement:
             "load": self.meter.statistics(),
             "choices_total": self.candidates.choices,
             "ledger": self.occupancy.statistics(),
-            "placer": self.replacer.statistics(),
+            "placer": self.failover.statistics(),
             "balancer": self.balancer.statistics(),
         }
 

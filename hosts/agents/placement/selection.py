@@ -197,7 +197,7 @@ def explain(
 def _narrowed(
     fitting: list[PoolHost], demand: Requirements, counts: Counts, where: Where
 ) -> list[PoolHost]:
-    """Return the hosts that satisfy the hints, applied in the order of `demand.HINTS`.
+    """Return the hosts that satisfy the hints, applied in the order of `requirements.HINTS`.
 
     A hint that would leave no host is dropped. Requirements outrank hints, and hints outrank
     shares.

@@ -193,7 +193,7 @@ class Deliveries:
 
     def _is_busy(self, name: str) -> bool:
         try:
-            activation = self._this_host.bring_up(name)
+            activation = self._this_host.activate(name)
         except QuorateError:
             return True  # it does not wait for the cluster either
         turn = activation.turn
@@ -232,7 +232,7 @@ class Deliveries:
             self._put_off(delivery)
             return
         try:
-            activation = self._this_host.bring_up(delivery.name)
+            activation = self._this_host.activate(delivery.name)
         except QuorateError as error:
             self._on_undelivered(delivery, error)
             return

@@ -24,7 +24,7 @@ class DeliveryHost:
     """Whether the host may act for its agents now."""
     placed_here: Callable[[AgentRecord], bool]
     """Whether the binding is to this host under its present lease."""
-    bring_up: Callable[[str], Activation]
+    activate: Callable[[str], Activation]
     """Returns the activation of an agent placed here, activating it if needed. Raises
     `QuorateError`.
     """

@@ -74,7 +74,7 @@ class AgentState(PublicApi, TypedKeys):
     def __init__(
         self,
         progress: Progress,
-        settling: CommitResolver,
+        resolver: CommitResolver,
         parts: StoreComponents,
         *,
         consistency: str,
@@ -86,13 +86,13 @@ class AgentState(PublicApi, TypedKeys):
         self._holder = progress.holder
         self._keys = progress.keys
         self._plane = progress.plane
-        self._settling = settling
-        self._committer = Committer(progress, settling, pause)
+        self._resolver = resolver
+        self._committer = Committer(progress, resolver, pause)
         self._results: StoredResults | None = None
-        self._reads = StateReads(progress, settling, parts.reads)
+        self._reads = StateReads(progress, resolver, parts.reads)
         self._listing = StateListing(progress, parts.listing, self._reads)
         self._logs = AgentLogs(
-            progress, settling, self._reads, Turns(self._writing_alone, self._mine)
+            progress, resolver, self._reads, Turns(self._writing_alone, self._mine)
         )
         self._consistency = consistency
         self._cache = cache
@@ -480,7 +480,7 @@ class AgentState(PublicApi, TypedKeys):
 
     def once(self) -> StoredResults:
         """Return the results that the agent stores under request IDs."""
-        self._results = self._results or StoredResults(self._progress, self._settling)
+        self._results = self._results or StoredResults(self._progress, self._resolver)
         return self._results
 
     @property
@@ -523,7 +523,7 @@ class AgentState(PublicApi, TypedKeys):
     async def settled(self) -> None:
         """Resolve any commit whose outcome is unknown. Raises `NotCommitted` if that fails."""
         if self.in_doubt:
-            await self._settling.settle(self._plane.until(SETTLE_S))
+            await self._resolver.settle(self._plane.until(SETTLE_S))
 
     def close(self) -> None:
         """Release the state when its activation ends."""
@@ -545,8 +545,8 @@ class AgentState(PublicApi, TypedKeys):
             "local_bytes": progress.usage.local,
             "strong_bytes": progress.usage.strong,
             "in_doubt": progress.in_doubt,
-            "redone_total": self._settling.redone,
-            "rebound_total": self._settling.rebound,
+            "redone_total": self._resolver.redone,
+            "rebound_total": self._resolver.rebound,
         }
 
     # --- internals --------------------------------------------------------------------------------

@@ -59,11 +59,11 @@ SHARED_BYTES_MAX: Final = 256 * 1024
 class Committer:
     """Commits the turns of one activation. Tests inject faults with `on_step(step)`."""
 
-    __slots__ = ("_core", "_pause", "_plane", "_progress", "_settling", "is_sending", "on_step")
+    __slots__ = ("_core", "_pause", "_plane", "_progress", "_resolver", "is_sending", "on_step")
 
-    def __init__(self, progress: Progress, settling: CommitResolver, pause: BackupBarrier) -> None:
+    def __init__(self, progress: Progress, resolver: CommitResolver, pause: BackupBarrier) -> None:
         self._progress = progress
-        self._settling = settling
+        self._resolver = resolver
         self._pause = pause
         self._plane = progress.plane
         self._core = progress.core
@@ -126,9 +126,9 @@ class Committer:
                     f"agent {progress.keys.agent!r}: the outcome of an earlier commit cannot be "
                     "determined without a majority; the turn was rolled back"
                 )
-            await self._settling.settle(until)
+            await self._resolver.settle(until)
         has_local = buffer.has_local
-        if has_local and plane.replica.vouching.pending:
+        if has_local and plane.replica.actor_selector.pending:
             await wait_for_actor(plane, until)
         is_strong = bool(buffer.strong or marks or buffer.rows)
         if has_local and not is_strong and not plane.group.space.is_limited:
@@ -305,7 +305,7 @@ class Committer:
 
     async def _redo_local(self, until: float) -> None:
         try:
-            await self._settling.settle(until)
+            await self._resolver.settle(until)
         except QuorateError as error:
             raise OutcomeUnknown(
                 f"agent {self._progress.keys.agent!r}: the turn was committed; its local writes "

@@ -103,11 +103,11 @@ class _DeleteResults(NamedTuple):
 class StoredResults:
     """The stored results of one activation."""
 
-    __slots__ = ("_kept", "_progress", "_settling", "_sizes")
+    __slots__ = ("_kept", "_progress", "_resolver", "_sizes")
 
-    def __init__(self, progress: Progress, settling: CommitResolver) -> None:
+    def __init__(self, progress: Progress, resolver: CommitResolver) -> None:
         self._progress = progress
-        self._settling = settling
+        self._resolver = resolver
         self._kept: list[tuple[int, str]] = []
         """A heap of (expiry time, key) for the results that this activation stored."""
         self._sizes = _Sizes()
@@ -127,7 +127,7 @@ class StoredResults:
                 f"{id_!r:.60} was answered before; the call was not started"
             )
         if progress.in_doubt:
-            await self._settling.settle(until)
+            await self._resolver.settle(until)
         group = progress.plane.group
         record = group.machine.kv_get(self._key(id_), NAMESPACE)
         row = None if record is None else _row(record.value)

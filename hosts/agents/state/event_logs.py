@@ -76,24 +76,24 @@ class AgentLogStorage(BaseLogStorage):
     """`LogStorage` over the state of one agent."""
 
     def __init__(
-        self, progress: Progress, settling: CommitResolver, reads: StateReads, turns: Turns
+        self, progress: Progress, resolver: CommitResolver, reads: StateReads, turns: Turns
     ) -> None:
         super().__init__(progress.plane, STORE, cast(Group, _Group(progress)))
         self._progress = progress
-        self._settling = settling
+        self._resolver = resolver
         self._reads = reads
         self.turns = turns
 
-    def is_whole(self) -> bool:
+    def has_all_keys(self) -> bool:
         return self._progress.is_home
 
-    def is_plain(self) -> bool:
+    def acks_locally(self) -> bool:
         return False
 
-    async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+    async def wait_readable(self, level: Any, session: Any, timeout: float | None) -> None:
         progress = self._progress
         if progress.in_doubt and not progress.holder.degraded:
-            await self._settling.settle(self._plane.until(timeout))
+            await self._resolver.settle(self._plane.until(timeout))
 
     def peek(self, key: str) -> Any:
         buffer = self.turns.mine()
@@ -260,7 +260,7 @@ class StrongRecords:
         Raises `VersionConflict`.
         """
         buffer = self._storage.turns.writing(self._keys.log)
-        await self._storage.cover("local", None, timeout)
+        await self._storage.wait_readable("local", None, timeout)
         found = None if event.event_id is None else self.find(event.event_id)
         if found is not None:
             return NewEvent(found, 0, 0, True)
@@ -291,7 +291,7 @@ class AgentLogs:
     """The logs of one activation, by name."""
 
     _progress: Progress
-    _settling: CommitResolver
+    _resolver: CommitResolver
     _reads: StateReads
     _turns: Turns
     _parts: dict[str, tuple[LogParts, AgentLogStorage]] = field(default_factory=dict)
@@ -309,7 +309,7 @@ class AgentLogs:
             if len(self._parts) >= LOGS_MAX:
                 raise LimitExceeded(f"{LOGS_MAX} logs of this agent are open already")
             progress = self._progress
-            storage = AgentLogStorage(progress, self._settling, self._reads, self._turns)
+            storage = AgentLogStorage(progress, self._resolver, self._reads, self._turns)
             keys = Keys(name, progress.keys.prefix)
             parts = LogParts(storage, name)
             parts.keys = keys

@@ -40,11 +40,11 @@ out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 class StateReads:
     """The reads of one activation. `until`: the deadline in monotonic seconds."""
 
-    __slots__ = ("_core", "_plane", "_progress", "_reads", "_settling")
+    __slots__ = ("_core", "_plane", "_progress", "_reads", "_resolver")
 
-    def __init__(self, progress: Progress, settling: CommitResolver, reads: Reads) -> None:
+    def __init__(self, progress: Progress, resolver: CommitResolver, reads: Reads) -> None:
         self._progress = progress
-        self._settling = settling
+        self._resolver = resolver
         self._reads = reads
         self._core = progress.core
         self._plane = progress.plane
@@ -63,7 +63,7 @@ class StateReads:
         progress = self._progress
         try:
             if progress.in_doubt and not progress.holder.degraded:
-                await self._settling.settle(until)
+                await self._resolver.settle(until)
             if level == "linearizable":
                 found = await self._strong(key, buffer, until)
             else:
@@ -133,7 +133,7 @@ class StateReads:
 
     async def _read_after_past(self, key: str, strong_index: int, until: float) -> ReadResult:
         session = Session(self._plane.keyring)
-        if (loss := self._plane.losses.latest) is not None:
+        if (loss := self._plane.lost_keys.latest) is not None:
             session.saw({}, loss.log_index)  # each read has a new session, so each would fail
         past = self._progress.past
         session.saw(past.vector, max(past.strong, strong_index), past.stamp)
@@ -154,7 +154,7 @@ class StateReads:
         progress = self._progress
         try:
             if progress.in_doubt and not progress.holder.degraded:
-                await self._settling.settle(until)
+                await self._resolver.settle(until)
             self._core.refuse_orphaned(key)
             if (
                 not progress.is_home
@@ -176,7 +176,7 @@ class StateReads:
         if with_large_value(self._plane.group.machine, view).value != read:
             stamp = self._plane.replica.hlc.now(view.stamp)
             new = StrongRecord(stamp, value, version)
-            self._plane.hidden.report_ignored(core.name, key, view, new)
+            self._plane.shadowed.report_ignored(core.name, key, view, new)
 
     def state_of(self, key: str, kind: str) -> CrdtState | None:
         """Return this host's copy of a CRDT. Raises `WrongType` if the key holds another type."""

@@ -67,7 +67,7 @@ class AgentStates:
             Usage(bytes_max),
         )
         parts.core.refuse_orphaned(keys.turns)
-        settling = CommitResolver(progress)
+        resolver = CommitResolver(progress)
         was_here = self._left.get(keys.scope) == holder.epoch
         first = holder.epoch == holder.life and not keep_state
         if holder.degraded or (progress.is_home and (was_here or first)):
@@ -76,13 +76,13 @@ class AgentStates:
             await self.recovery.recover(progress, until)
         if not holder.degraded:
             progress.unknown = self._doubtful.pop(keys.scope, 0) == holder.epoch
-            await settling.settle(until)
+            await resolver.settle(until)
         shared.open_here[keys.scope] = progress
         # A turn builds on the keys that earlier turns have fetched from the owners.
         progress.plane.replica.key_states.store(STORE).pin(keys.turns)
         return AgentState(
             progress,
-            settling,
+            resolver,
             parts,
             consistency=consistency,
             pause=self.pause,

@@ -22,7 +22,7 @@ def cut_of_the_ring(collector):
     ring, host = collector.key_owners.ring, collector.host_id
     if ring is None or ring.before is not None or host not in ring.hosts:
         return {}
-    return collector.knowledge.stable(host, ring.hosts, ring.epoch)
+    return collector.progress.stable(host, ring.hosts, ring.epoch)
 
 
 def keys_back_after_a_partition(apart_s):

@@ -28,7 +28,7 @@ async def reads_after_a_loss():
             await note.write()
         await pause(1)
         plane = a.stores.request_handler.plane
-        await plane.losses.record(["gone"], plane.replica.hlc.now(0))
+        await plane.lost_keys.record(["gone"], plane.replica.hlc.now(0))
         return [await note.read() for note in notes] == names
 
 

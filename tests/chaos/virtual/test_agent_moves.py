@@ -71,7 +71,7 @@ class Move(AgentsSubject):
     def _place(self) -> None:
         """Have the agent on a host that does not lead."""
         machines, leader = self.world.machines, self.world.leader()
-        present = self.witness.present.get(NAME)
+        present = self.observer.present.get(NAME)
         if leader is None or present is None or not present.begun:
             self.world.queue.after(CHECK_S, self._place)
         elif present.host == leader.id:

@@ -35,7 +35,7 @@ def test_renewals_share_their_confirmation(injected: bool, monkeypatch: pytest.M
     most = max((sent_by_leader(world) - before).values())
     assert (most / SECONDS > MESSAGES_PER_S_MAX) == injected
     for machine in machines:
-        lease = machine.host.runtime.agents.tenancy.statistics()
+        lease = machine.host.runtime.agents.host_lease.statistics()
         assert (lease["state"], lease["doubtful_total"]) == ("held", 0)
     assert not world.findings
     world.end()

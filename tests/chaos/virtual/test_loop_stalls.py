@@ -36,7 +36,7 @@ def leases(world: World) -> dict[str, int]:
     """Under which each host may run agents now."""
     held: dict[str, int] = {}
     for machine in world.running():
-        lease = machine.host.runtime.agents.tenancy  # type: ignore[union-attr]  # pyright: ignore
+        lease = machine.host.runtime.agents.host_lease  # type: ignore[union-attr]  # pyright: ignore
         held[machine.id] = lease.lease if lease.state == "held" else 0
     return held
 
@@ -46,7 +46,7 @@ def stand(world: World, machine: Machine, seconds: float, *, heartbeat_thread: b
     runtime: Any = machine.host.runtime  # type: ignore[union-attr]  # pyright: ignore[reportOptionalMemberAccess]
     node = runtime.raft.node
     term = node.term if node.is_leader else 0
-    says = {"type": "stands", "term": term, "lease": runtime.agents.tenancy.lease}
+    says = {"type": "stands", "term": term, "lease": runtime.agents.host_lease.lease}
     others = [one for one in world.running() if one is not machine]
     machine.pause()
     end = world.now + seconds

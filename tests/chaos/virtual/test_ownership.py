@@ -62,7 +62,7 @@ async def test_an_update_with_fewer_replicas_is_not_taken_for_deleted():
 async def test_a_stale_copy_does_not_bring_a_deleted_value_back():
     async with running(3, replicas=2) as (cluster, stores):
         key, a = key_owned(cluster, not_by="a"), stores["a"]
-        cluster.hosts["a"].stores.rebalancer.dropping.work = lambda: None  # keeps its copy
+        cluster.hosts["a"].stores.rebalancer.release.work = lambda: None  # keeps its copy
         await a.update(key, increment, default=99)
         await a.delete(key)
         assert await a.keys() == await stores["b"].keys() == []

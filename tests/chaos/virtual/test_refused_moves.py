@@ -36,7 +36,7 @@ def findings_of(move_later) -> list[str]:
             self.world.queue.after(0.5, self._start)
 
         def _start(self) -> None:
-            source = self.world.machines[self.witness.present[NAME].host]
+            source = self.world.machines[self.observer.present[NAME].host]
             source.spawn(self._play(source))
 
         async def _play(self, source) -> None:
@@ -47,7 +47,7 @@ def findings_of(move_later) -> list[str]:
             await agents_of(source).undrain(target.id)
             await asyncio.sleep(0.5)
             await move_later(source, target)
-            steps.extend([call.outcome, self.witness.present[NAME].host == target.id])
+            steps.extend([call.outcome, self.observer.present[NAME].host == target.id])
 
     more = {"names": 1, "moves_weight": 0, "lives_weight": 0, "start_fails": 0.0}
     options = Options(seed=0, subjects=("agents",), hosts=2, faults=(), seconds=4.0, more=more)

@@ -80,7 +80,7 @@ def open_runs_after_pauses(seed, who, times):
             if not count_open():
                 break
         assert not world.findings
-        leases = [one.host.runtime.agents.tenancy.statistics() for one in machines]
+        leases = [one.host.runtime.agents.host_lease.statistics() for one in machines]
         return count_open(), sum(lease["lost_total"] for lease in leases)
     finally:
         world.end()

@@ -74,7 +74,9 @@ def restart_with_snapshot(hosts):
     snapshot = hosts.snapshot("b")
     hosts.start("b")
     hosts.ready("b")
-    assert hosts.world.go_until(lambda: not hosts["b"].runtime.stores.replica.vouching.pending, 5)
+    assert hosts.world.go_until(
+        lambda: not hosts["b"].runtime.stores.replica.actor_selector.pending, 5
+    )
     return snapshot
 
 

@@ -43,13 +43,13 @@ class Port:
     async def wait_for_actor(self, timeout: float | None) -> None:
         pass
 
-    def is_whole(self) -> bool:
+    def has_all_keys(self) -> bool:
         return self.whole
 
-    def is_plain(self) -> bool:
+    def acks_locally(self) -> bool:
         return self.plain
 
-    async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+    async def wait_readable(self, level: Any, session: Any, timeout: float | None) -> None:
         await asyncio.sleep(0)
 
     def peek(self, key: str) -> Any:

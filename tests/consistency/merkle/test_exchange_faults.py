@@ -283,8 +283,8 @@ def test_mutant_an_answer_that_stops_at_the_first_chunk_is_caught(
 ) -> None:
     whole = ExchangeResponder._list  # pyright: ignore[reportPrivateUsage]
 
-    def short(answering: ExchangeResponder, request: Any) -> dict[str, Any]:
-        answer = whole(answering, request)
+    def short(responder: ExchangeResponder, request: Any) -> dict[str, Any]:
+        answer = whole(responder, request)
         return {**answer, "states": answer["states"][:20]}
 
     monkeypatch.setattr(ExchangeResponder, "_list", short)
@@ -296,7 +296,7 @@ def test_mutant_one_way_repair_is_caught(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(
         ExchangeResponder,
         "_list",
-        lambda answering, request: {**whole(answering, request), "want": b""},
+        lambda responder, request: {**whole(responder, request), "want": b""},
     )
     assert not converges(Pair())
 

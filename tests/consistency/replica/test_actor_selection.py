@@ -73,7 +73,7 @@ def test_a_member_that_the_older_copy_does_not_know_must_vouch_too():
     town["a"].replica.on_members(["a", "b", "late"])
     town["a"].replica.on_ring(Ring.of(2, ("a", "b", "late")))
     roll_back_b(town, images)
-    assert town["b"].replica.vouching.pending
+    assert town["b"].replica.actor_selector.pending
 
 
 def test_a_log_that_is_older_than_the_states_is_not_resumed(monkeypatch):
@@ -87,7 +87,7 @@ def test_a_log_that_is_older_than_the_states_is_not_resumed(monkeypatch):
     town["b"].images["log"] = images["log"]
     monkeypatch.setattr(ActorSelector, "_all_vouched", lambda vouching: True)
     town["b"].start()
-    assert not town["b"].replica.vouching.pending and town["b"].replica.actor != actor
+    assert not town["b"].replica.actor_selector.pending and town["b"].replica.actor != actor
 
 
 def test_states_that_were_ahead_of_the_log_are_covered_after_a_new_actor_is_taken():

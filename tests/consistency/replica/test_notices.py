@@ -86,17 +86,17 @@ def test_a_host_that_waits_gets_its_notices_at_once(how: str) -> None:
     write(town, ["k"] * 5)
     town.pass_time(0.01)
     past = {writer.actor: writer.head}
-    reader = next(p.replica for p in town.places.values() if not p.replica.knowledge.covers(past))
+    reader = next(p.replica for p in town.places.values() if not p.replica.progress.covers(past))
     if how == "probe":
         reader.probe()
     else:
         assert not any(reader.covers(past) for _ in range(10))
         assert sum(sent["k"] == "probe" for _, _, sent in town.sent) == 1
     town.pass_time(0.01)
-    assert reader.knowledge.covers(past)
+    assert reader.progress.covers(past)
     write(town, ["k"])
     town.pass_time(0.01)
-    assert reader.knowledge.covers({writer.actor: writer.head})
+    assert reader.progress.covers({writer.actor: writer.head})
 
 
 def test_a_notice_does_not_skip_the_updates_of_a_new_owner() -> None:
@@ -105,7 +105,7 @@ def test_a_notice_does_not_skip_the_updates_of_a_new_owner() -> None:
     town = ReplicaCluster(*hosts, definitions=stores, config=SLOW, ring=Ring.of(1, hosts[:2]))
     town.pass_time(0.1)
     write(town, ["first", "second"])
-    assert town["h3"].replica.knowledge.seen.get(town["h0"].replica.actor, 0) == 0
+    assert town["h3"].replica.progress.seen.get(town["h0"].replica.actor, 0) == 0
     for host in hosts:
         town[host].replica.on_ring(Ring.of(2, ("h0", "h3"), hosts[:2]))
     town.pass_time(2.0)

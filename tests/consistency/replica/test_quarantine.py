@@ -72,7 +72,7 @@ def test_an_update_of_a_later_version_is_quarantined_reported_on_both_sides_and_
     assert town["b"].get("new") is None, "it still does not know"
     assert "key 'new'" in town["b"].notes.problems[0]
     with pytest.raises(Unreadable, match="quarantined"):
-        town["b"].replica.unread.check("s", "new")
+        town["b"].replica.quarantine.check("s", "new")
 
     town["a"].crash()  # and never comes back: what b acknowledged is all there is
     town["b"].crash()
@@ -80,7 +80,7 @@ def test_an_update_of_a_later_version_is_quarantined_reported_on_both_sides_and_
     town["b"].start()
     assert town["b"].get("new") == ["x", "y"]
     town.pass_time(5.0)
-    assert town["b"].replica.unread.rows == {}
+    assert town["b"].replica.quarantine.rows == {}
     town["b"].crash()
     town["b"].start()
     assert town["b"].get("new") == ["x", "y"]
@@ -104,7 +104,7 @@ def test_an_exchange_quarantines_only_the_unreadable_state() -> None:
     town.pass_time(1.0)
     assert done == [1] + 19 * [0]
     assert town["b"].get("beside") == 1
-    assert len(town["b"].replica.unread.rows["s", "new"]) == 8, "the newest hold the older ones"
+    assert len(town["b"].replica.quarantine.rows["s", "new"]) == 8, "the newest hold the older ones"
     town["b"].crash()
     town["b"].start()
     assert town["b"].get("new") == []

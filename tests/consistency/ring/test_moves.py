@@ -54,7 +54,7 @@ def test_a_host_joins_and_gets_its_share_and_no_more() -> None:
     assert 0.25 < share / 600 < 0.75
     cluster.run(20)
     assert cluster.strays() == 0 and not cluster.missing()
-    assert sum(h.rebalancer.dropping.dropped for h in cluster.hosts.values()) > 0
+    assert sum(h.rebalancer.release.dropped for h in cluster.hosts.values()) > 0
     assert cluster.network.bytes["ae"] - before < 600 * 80 * 4
 
 

@@ -51,7 +51,7 @@ def test_a_peer_that_comes_back_is_compared_with_at_once() -> None:
     cluster.queue.run_until(healed + 2, lambda: same_everywhere(cluster))
     assert same_everywhere(cluster)
     cluster.run(0.1)
-    reports = list(cluster.hosts["a"].rebalancer._site.reports)
+    reports = list(cluster.hosts["a"].rebalancer._context.reports)
     assert reports[-1].peer == "c" and reports[-1].keys_changed >= 30
 
 

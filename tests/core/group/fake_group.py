@@ -60,7 +60,7 @@ class MiniHost:
             own_loop=LoopGuard(loop, "the group"),
         )
         self.group.bind(self)
-        self.keeper = LeaseKeeper(self.group)
+        self.lease_keeper = LeaseKeeper(self.group)
         self.leases = Leases(self.group, session_ttl_s=5.0)
         self.claims = Claims(self.group, self.leases)
         self.kv = KV(self.group)
@@ -119,20 +119,20 @@ class MiniHost:
             results = self.machine.apply(index, term, [batch])
             self.group.on_applied(index, term, results)
             changes = self.machine.lease_changes
-            self.keeper.on_applied(changes)
+            self.lease_keeper.on_applied(changes)
             self.leases.on_gone([lease for lease, ttl_ms, _ in changes if ttl_ms == 0])
             self.digests.on_applied(index)
 
     def hear_of(self, leader: str | None) -> None:
         self.group.on_leader(leader, self.mini.term)
-        self.keeper.on_leader()
+        self.lease_keeper.on_leader()
         self.leases.on_leader()
 
     async def stop(self) -> None:
         await self.leases.stop()
         await self.claims.stop()
         self.group.stop()
-        self.keeper.stop()
+        self.lease_keeper.stop()
         self.digests.stop()
 
 

@@ -171,7 +171,7 @@ async def test_the_leader_goes_on_with_what_a_lease_left(
             )
             mini.log.append((mini.term, batch))
             for host in mini.hosts.values():
-                host.keeper.stop() if host.name == "a" else None
+                host.lease_keeper.stop() if host.name == "a" else None
                 host.catch_up()
             assert b.machine.agents_dying > 0
             mini.lead("c")

@@ -30,7 +30,7 @@ async def renewed_lease(mini: MiniGroup) -> int:
     """Return a lease whose next keepalive has to wait for a round."""
     lease = await mini.hosts["b"].leases.grant(60)
     for _ in range(2 * ROUNDS_AT_ONCE_MAX):
-        mini.hosts["a"].keeper.on_keepalive("b", [[lease.id]], lambda _: None)
+        mini.hosts["a"].lease_keeper.on_keepalive("b", [[lease.id]], lambda _: None)
     await mini.pass_time(2 * HOP_S)
     return lease.id
 
@@ -47,7 +47,7 @@ async def test_rounds_are_few_and_no_keepalive_waits_long(ttl_s: float, seed: in
         a.read_index = lambda done: (rounds.append(0), read_index(done))  # type: ignore[method-assign,assignment]
         end = mini.loop.time() + seconds
         while (now := mini.loop.time()) < end:
-            a.keeper.on_keepalive(
+            a.lease_keeper.on_keepalive(
                 "b",
                 [[rng.choice(leases).id]],
                 lambda _, at=now: waits.append(mini.loop.time() - at),
@@ -66,14 +66,14 @@ async def test_a_round_confirms_no_keepalive_that_arrived_after_it_began(
     """Injected bug: later keepalives join the round that is in flight."""
 
     async with MiniGroup() as mini:
-        keeper, lease = mini.hosts["a"].keeper, await renewed_lease(mini)
+        lease_keeper, lease = mini.hosts["a"].lease_keeper, await renewed_lease(mini)
         if injected:
             monkeypatch.setattr(LeaseKeeper, "_take_unconfirmed", lambda one: one._unconfirmed)
         rounds, early, late = hold_rounds(mini), list[object](), list[object]()
-        keeper.on_keepalive("b", [[lease]], early.append)
+        lease_keeper.on_keepalive("b", [[lease]], early.append)
         assert not rounds
         await mini.pass_time(ROUND_GAP_S)
-        keeper.on_keepalive("b", [[lease]], late.append)
+        lease_keeper.on_keepalive("b", [[lease]], late.append)
         rounds[0](1, None)
         assert early == [[lease]]
         assert bool(late) == injected
@@ -82,7 +82,7 @@ async def test_a_round_confirms_no_keepalive_that_arrived_after_it_began(
 async def test_waiting_keepalives_are_refused_when_the_leader_changes() -> None:
     async with MiniGroup() as mini:
         lease, answers = await renewed_lease(mini), list[object]()
-        mini.hosts["a"].keeper.on_keepalive("b", [[lease]], answers.append)
+        mini.hosts["a"].lease_keeper.on_keepalive("b", [[lease]], answers.append)
         mini.lead("c")
         mini.lead("a")
         await mini.pass_time(1)

@@ -110,8 +110,10 @@ async def test_a_lease_survives_a_change_of_the_leader() -> None:
         await mini.pass_time(3)
         assert not lease.lost
         assert b.machine.lease(lease.id) is not None
-        assert mini.hosts["a"].keeper.statistics()["leases_running"] == 1
-        assert mini.hosts["b"].keeper.statistics()["leases_running"] == 0, "only the leader counts"
+        assert mini.hosts["a"].lease_keeper.statistics()["leases_running"] == 1
+        assert mini.hosts["b"].lease_keeper.statistics()["leases_running"] == 0, (
+            "only the leader counts"
+        )
 
 
 @pytest.mark.parametrize("injected", [False, True])
@@ -136,7 +138,7 @@ async def test_a_deposed_leader_confirms_no_keepalive_and_expires_nothing(
             mini.hosts[name].hear_of("c")
         await mini.pass_time(10)
         assert not lease.lost, "the new leader renews it"
-        assert a.keeper.statistics()["expiries_proposed_total"] != 0
+        assert a.lease_keeper.statistics()["expiries_proposed_total"] != 0
         mini.heal("a")  # its expiries are sent again, to the new leader
         await mini.pass_time(3)
         alive = b.machine.lease(lease.id) is not None and not lease.lost

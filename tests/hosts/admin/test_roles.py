@@ -71,7 +71,7 @@ async def test_an_application_cannot_change_what_the_hosts_own() -> None:
             f"http://{ports(cluster)}", headers={"Authorization": f"Bearer {token}"}
         ) as http,
     ):
-        link, lease = client._parts.link, cluster.hosts["a"].runtime.agents.tenancy.lease
+        link, lease = client._parts.link, cluster.hosts["a"].runtime.agents.host_lease.lease
         await client.agents.get(Shop, "shop").note(1)
         for change in (
             lambda: link.change("group.propose", 60, commands.lease_revoke(lease)),

@@ -141,11 +141,11 @@ async def test_a_call_whose_asker_is_gone_is_stopped(harness: AgentCluster) -> N
     pending = worker.ask.stoppable()
     await until(lambda: there.lines)
     a, b, _ = (host.runtime.agents for host in harness.hosts)
-    b.parts.terms.on_peer_down("a")
+    b.parts.deadlines.on_peer_down("a")
     with pytest.raises(OutcomeUnknown, match="cannot be reached"):
         await pending
     assert there.lines == ["begun", "stopped"]
-    assert not a.parts.calls.finder.pending
+    assert not a.parts.calls.router.pending
 
 
 async def test_a_call_is_stopped_where_its_agent_moved_to(harness: AgentCluster) -> None:

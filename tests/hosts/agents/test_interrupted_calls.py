@@ -66,7 +66,7 @@ async def test_a_retried_call_that_is_cancelled_at_once_is_forgotten():
         host = cluster.hosts["a"]
         host.agents.register(Counter)
         counter = await host.agents.start(Counter, "counter")
-        retries = host.runtime.agents.parts.calls._repeats
+        retries = host.runtime.agents.parts.calls._retries
         retries.ask("counter", "read", (), {}, {"retry": quorate.Retry(3)}).cancel()
         await counter.read()
         assert not retries._calls

@@ -124,14 +124,14 @@ async def test_one_long_turn_costs_no_host_its_lease_or_leadership(
         await host.agents.ready(10)
     busy = await cluster.hosts["b"].agents.start(Busy, "busy")
     before = [
-        (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.tenancy.lease)
+        (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.host_lease.lease)
         for host in hosts
     ]
     for _ in range(3):
         await busy.options(timeout=SCENARIO_S).step(3.0)
         await asyncio.sleep(1)  # tidy-ok: virtual time
     assert before == [
-        (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.tenancy.lease)
+        (host.runtime.group.leader, host.runtime.group.term, host.runtime.agents.host_lease.lease)
         for host in hosts
     ]
 

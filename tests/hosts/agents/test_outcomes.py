@@ -123,7 +123,7 @@ async def test_a_retry_finds_no_agent_because_the_first_attempt_stopped_it(
     await a.agents.describe(name)  # its host knows the agent from now on
     calls = a.runtime.agents.parts.calls
     asked = a.agents.get(name).options(retry=quorate.Retry(5, delay=1)).ask.pay()
-    await until(lambda: any(one.target == name for one in calls.finder.pending.values()))
+    await until(lambda: any(one.target == name for one in calls.router.pending.values()))
     calls.on_peer_down("b")
     with pytest.raises(quorate.AgentNotFound) as raised:
         await asked

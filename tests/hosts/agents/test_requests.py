@@ -76,12 +76,12 @@ async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(
     calls = harness.hosts[0].runtime.agents.parts.calls
     for number in range(1, 6):
         asked = shop.options(retry=Retry(5, delay=0.01)).ask.sell()
-        await until(lambda: any(m.target == shop.name for m in calls.finder.pending.values()))
+        await until(lambda: any(m.target == shop.name for m in calls.router.pending.values()))
         calls.on_peer_down("b")  # whatever was sent there may have been handled
         assert await asked == number
     with pytest.raises(OutcomeUnknown) as raised:
         asked = shop.options(request_id="mine").ask.sell()
-        await until(lambda: any(m.target == shop.name for m in calls.finder.pending.values()))
+        await until(lambda: any(m.target == shop.name for m in calls.router.pending.values()))
         calls.on_peer_down("b")
         await asked
     assert raised.value.request_id == "mine"

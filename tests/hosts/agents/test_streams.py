@@ -90,7 +90,7 @@ async def test_the_generator_is_closed_when_its_reader_leaves(
             await reading
     else:
         for host in harness.hosts:
-            host.runtime.agents.parts.terms.on_peer_down("a")
+            host.runtime.agents.parts.deadlines.on_peer_down("a")
     await until(lambda: there.closed and is_idle(there))
     assert await writer.written() == 0, "it was rolled back"
 

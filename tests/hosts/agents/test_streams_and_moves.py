@@ -192,7 +192,7 @@ async def test_a_stream_reaches_a_local_agent_after_the_lease_was_in_doubt() -> 
             network.block(link, 60)
         await until(lambda: not b.runtime.agents.live[name].holds)
         reading = asyncio.create_task(read(b.agents.get(Writer, name).recite(1)))
-        await until(lambda: b.runtime.agents.parts.calls.finder.holds)
+        await until(lambda: b.runtime.agents.parts.calls.router.holds)
         network.heal()
         assert await reading == ([{"n": 1}], None)
         assert b.runtime.agents.live[name].holds, "the agent stayed"

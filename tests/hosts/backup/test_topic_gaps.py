@@ -39,7 +39,7 @@ async def messages_after_recovery(folder, monkeypatch):
 
         monkeypatch.setattr(unsequenced.UnsequencedMessages, "_place", counted)
         await topic.publish("item", "new")
-        await until(lambda: len(placements) >= 10 or not a.runtime.topics.early.strands)
+        await until(lambda: len(placements) >= 10 or not a.runtime.topics.unsequenced.strands)
         size = (await topic.info())["messages"]
         watch = topic.watch(after=0)
         return {(await anext(watch)).value for _ in range(size)}

@@ -197,7 +197,7 @@ async def test_slow_disks_elect_a_leader_and_let_a_host_join_for_agents():
         restarted.agents.register(Counter)
         await restarted.agents.ready(60)
         await wait(20)
-        assert restarted.runtime.agents.tenancy.statistics()["lost_total"] == 0
+        assert restarted.runtime.agents.host_lease.statistics()["lost_total"] == 0
 
 
 async def stall_follower():

@@ -126,7 +126,7 @@ async def test_a_placement_that_keeps_failing_is_shown(monkeypatch):
         leader.agents.register(Clerk)
         await leader.agents.ready(10)
         with monkeypatch.context() as patch:
-            patch.setattr(leader.runtime.agents.parts.placement.replacer.bindings, "bind", refuse)
+            patch.setattr(leader.runtime.agents.parts.placement.failover.bindings, "bind", refuse)
             await cluster.kill(other.id)
             await pause(30)
             texts = [one.text for one in (await leader.health()).problems]

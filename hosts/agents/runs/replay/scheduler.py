@@ -107,7 +107,7 @@ class BodyScheduler:
         """The unfinished tasks, by ID."""
         self._by_task: WeakKeyDictionary[Any, BodyTask] = WeakKeyDictionary()
         self._wrappers: WeakSet[Any] = WeakSet()
-        """The futures of `internals.WRAPPERS` that wait for the body's own work."""
+        """The futures of `asyncio_internals.WRAPPERS` that wait for the body's own work."""
         self._unordered: dict[FrameType, list[BodyTask]] = {}
         self._plain_timers: list[tuple[asyncio.TimerHandle, float]] = []
         self._started: list[ReadyCallback] = []

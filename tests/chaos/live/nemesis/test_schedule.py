@@ -52,6 +52,6 @@ def test_a_plan_is_refused_if_the_cluster_is_too_small() -> None:
 
 
 def test_the_pace_never_outlasts_the_run() -> None:
-    rng, pace = Random(1), FaultTiming((3.0, 6.0), (1.0, 2.0))
-    assert all(3.0 <= pace.hold(rng, 100.0) <= 6.0 for _ in range(50))
-    assert pace.hold(rng, 1.0) == 1.0 and pace.calm(rng, 0.5) == 0.5
+    rng, timing = Random(1), FaultTiming((3.0, 6.0), (1.0, 2.0))
+    assert all(3.0 <= timing.hold(rng, 100.0) <= 6.0 for _ in range(50))
+    assert timing.hold(rng, 1.0) == 1.0 and timing.calm(rng, 0.5) == 0.5

@@ -29,7 +29,7 @@ class Watch:
     """Checks one agent once a second."""
 
     def __init__(self) -> None:
-        self.track = HealthHistory()
+        self.history = HealthHistory()
         self.at = 100.0
         self.turns = 0
 
@@ -54,7 +54,7 @@ class Watch:
                 "corrupt": "",
                 **seen,
             }
-            actions += evaluate(self.track, HealthSample(**given))
+            actions += evaluate(self.history, HealthSample(**given))
         return [(action.remedy, action.throttle_s) for action in actions]
 
 
@@ -65,9 +65,9 @@ def test_an_agent_that_uses_too_much_is_asked_to_clean_up_and_not_at_every_look(
     watch = Watch()
     assert watch.check(5, used_bytes=8 * MB) == []
     assert watch.check(20, used_bytes=9 * MB) == [("clean_up", 0.0)]
-    assert watch.track.findings == ["high_memory"]
-    assert watch.check(used_bytes=int(8.5 * MB)) == [] and watch.track.findings == ["high_memory"]
-    assert watch.check(used_bytes=7 * MB) == [] and watch.track.findings == []
+    assert watch.history.findings == ["high_memory"]
+    assert watch.check(used_bytes=int(8.5 * MB)) == [] and watch.history.findings == ["high_memory"]
+    assert watch.check(used_bytes=7 * MB) == [] and watch.history.findings == []
     assert watch.check(used_bytes=9 * MB) == [("clean_up", 0.0)]
 
 
@@ -96,11 +96,11 @@ def test_an_agent_that_delays_others_is_throttled_progressively_and_released() -
     assert watch.check(1, **hog) == [("throttle", 0.02)]
     assert watch.check(6, **hog) == [("throttle", 0.04), ("throttle", 0.08)]
     assert watch.check(100, **hog)[-1] == ("throttle", THROTTLE_LONGEST_S)
-    assert watch.track.findings == ["high_cpu"]
+    assert watch.history.findings == ["high_cpu"]
     assert watch.check(20, busy_ratio=0.4) == []  # neither high nor fine: it stays
     assert watch.check(3, busy_ratio=0.1) == [("throttle", THROTTLE_LONGEST_S / 2)]
     assert watch.check(100, busy_ratio=0.1)[-1] == ("throttle", 0.0)
-    assert watch.track.findings == []
+    assert watch.history.findings == []
 
 
 def test_a_busy_agent_on_an_idle_host_is_not_throttled() -> None:

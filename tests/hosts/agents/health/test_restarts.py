@@ -70,7 +70,7 @@ def beat(engine: MiniEngine) -> None:
             if turn is not None and turn.until and now > turn.until:
                 turn.until = 0.0
                 activation.interrupt(turn, "too long")
-        engine.parts.supervisor.on_beat(now)
+        engine.parts.health_monitor.on_beat(now)
         engine.context.loop.call_later(BEAT_S, on_beat)
 
     on_beat()
@@ -109,7 +109,7 @@ async def hang(agent: Any) -> None:
 async def test_a_broken_agent_is_restarted_with_backoff(harness: FakeCluster, /) -> None:
     await harness.start(Fragile)
     Fragile.breaks = 3
-    harness.a.bring_up("x")
+    harness.a.activate("x")
     await harness.pass_time(10)
     began = ups()[0][1]
     assert [round(at - began, 1) for _, at, _ in ups()] == [0.0, 0.0, 0.2, 0.6]
@@ -119,14 +119,14 @@ async def test_a_broken_agent_is_restarted_with_backoff(harness: FakeCluster, /)
 async def test_an_agent_that_breaks_too_often_is_failed(harness: FakeCluster, /) -> None:
     await harness.start(Fragile)
     Fragile.breaks = 100
-    harness.a.bring_up("x")
+    harness.a.activate("x")
     await harness.pass_time(50)
     assert len(ups()) == 6  # and five restarts
     record = harness.b.group.machine.agent("x")
     assert record is not None and record.status == "failed"
     assert "will not be restarted: ValueError: a leg came off" in harness.a.problems[0]
     with pytest.raises(StartFailed):
-        harness.a.bring_up("x")
+        harness.a.activate("x")
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ async def test_the_error_decides_whether_it_counts(
 ) -> None:
     await harness.start(Fragile)
     world_errors.extend([error] * 12)
-    harness.a.bring_up("x")
+    harness.a.activate("x")
     await harness.pass_time(200)
     record = harness.a.group.machine.agent("x")
     assert record is not None and (len(ups()), record.status) == (starts, status)
@@ -152,12 +152,12 @@ async def test_the_error_decides_whether_it_counts(
 async def test_messages_wait_while_their_agent_restarts(harness: FakeCluster, /) -> None:
     await harness.start(Fragile)
     Fragile.breaks = 2
-    harness.a.bring_up("x")
+    harness.a.activate("x")
     await harness.pass_time(0.1)
     with pytest.raises(Fenced, match="a leg came off"):
-        harness.a.bring_up("x")
+        harness.a.activate("x")
     await harness.pass_time(5)
-    assert harness.a.bring_up("x") is harness.a.live["x"]
+    assert harness.a.activate("x") is harness.a.live["x"]
 
 
 # --- agents that hang -----------------------------------------------------------------------------
@@ -167,7 +167,7 @@ async def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing(
     harness: FakeCluster, /
 ) -> None:
     record = await harness.start(Fragile)
-    former = harness.a.bring_up("x")
+    former = harness.a.activate("x")
     former.post(hang, label="hang")
     await harness.pass_time(20)
     assert harness.a.live["x"] is not former and not former.alive
@@ -182,7 +182,7 @@ async def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing(
 
 async def test_a_mailbox_that_does_not_move_is_found(harness: FakeCluster, /) -> None:
     await harness.start(Fragile)
-    former = harness.a.bring_up("x")
+    former = harness.a.activate("x")
     await harness.settle()
     assert former._pump is not None
     former._pump.cancel()  # a mistake of ours: nobody takes the messages
@@ -195,13 +195,13 @@ async def test_a_mailbox_that_does_not_move_is_found(harness: FakeCluster, /) ->
 @pytest.mark.runner(run=run_on_fakes)
 async def test_a_paused_host_blames_nobody(harness: FakeCluster, /) -> None:
     await harness.start(Fragile)
-    former = harness.a.bring_up("x")
+    former = harness.a.activate("x")
     former.post(hang, label="hang")
     await harness.settle()
-    supervisor: HealthMonitor = harness.a.parts.supervisor
+    health_monitor: HealthMonitor = harness.a.parts.health_monitor
     for _ in range(100):  # every tick is late: this host gets no CPU time
-        supervisor.on_beat(harness.a.now())
-        supervisor._beat_at -= LATE_S + BEAT_S  # pyright: ignore[reportPrivateUsage]
+        health_monitor.on_beat(harness.a.now())
+        health_monitor._beat_at -= LATE_S + BEAT_S  # pyright: ignore[reportPrivateUsage]
         await harness.pass_time(0.1)
     assert harness.a.live["x"] is former and harness.a.problems == []
 
@@ -213,26 +213,26 @@ async def test_an_agent_that_uses_too_much_memory_is_asked_to_clean_up(
     harness: FakeCluster, /
 ) -> None:
     await harness.start(Fragile)
-    harness.a.bring_up("x")
+    harness.a.activate("x")
     await harness.pass_time(5)
     assert not [one for one in log if one[0] == "clean_up"]
     harness.a.used_bytes["x"] = 1024 * 1024
     await harness.pass_time(5)
     assert len([one for one in log if one[0] == "clean_up"]) == 1
-    assert harness.a.parts.supervisor.of(harness.a.live["x"])["findings"] == ["high_memory"]
+    assert harness.a.parts.health_monitor.of(harness.a.live["x"])["findings"] == ["high_memory"]
     harness.a.used_bytes["x"] = 1000
     await harness.pass_time(5)
-    assert harness.a.parts.supervisor.of(harness.a.live["x"])["findings"] == []
+    assert harness.a.parts.health_monitor.of(harness.a.live["x"])["findings"] == []
 
 
 async def test_the_memory_that_an_object_references_is_counted(harness: FakeCluster, /) -> None:
     await harness.start(Fragile)
-    agent: Any = harness.a.bring_up("x").agent
+    agent: Any = harness.a.activate("x").agent
     await harness.settle()
     agent.leak = [b"x" * 10_000 for _ in range(200)]
     await harness.pass_time(15)
     assert [one for one in log if one[0] == "clean_up"]
-    assert harness.a.parts.supervisor.of(harness.a.live["x"])["used_bytes"] > 1_900_000
+    assert harness.a.parts.health_monitor.of(harness.a.live["x"])["used_bytes"] > 1_900_000
 
 
 # --- injected bugs --------------------------------------------------------------------------------

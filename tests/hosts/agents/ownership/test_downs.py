@@ -51,7 +51,7 @@ async def family(harness: OwnershipCluster, children: int = 1) -> None:
 
 
 async def monitor(harness: OwnershipCluster, name: str, on: bool = True) -> None:
-    await harness.ownership().monitor(harness.a.bring_up("w"), name, on=on)
+    await harness.ownership().monitor(harness.a.activate("w"), name, on=on)
 
 
 def rows(harness: OwnershipCluster, at: str = "a") -> int:
@@ -91,7 +91,7 @@ async def test_a_demonitored_agent_causes_no_down_notice(harness: OwnershipClust
 
 async def test_a_down_notice_activates_a_passive_watcher(harness: OwnershipCluster, /) -> None:
     await family(harness)
-    harness.a.let_go("w")
+    harness.a.deactivate("w")
     await harness.b.bindings.stop("x0")
     await harness.settle()
     assert harness.value("w", "x0") == 1
@@ -214,7 +214,7 @@ async def test_linked_agents_die_together_in_both_directions(harness: OwnershipC
     for dies in ("l", "r"):
         await harness.start(Deaf, "l")
         await harness.start(Deaf, "r", "b")
-        await harness.ownership().link(harness.a.bring_up("l"), "r", on=True)
+        await harness.ownership().link(harness.a.activate("l"), "r", on=True)
         await harness.c.bindings.stop(dies, reason="worn out")
         await harness.settle()
         assert not harness.lives("l") and not harness.lives("r")
@@ -225,7 +225,7 @@ async def test_an_undone_link_ties_nobody_and_nobody_links_to_the_dead(
 ) -> None:
     await harness.start(Deaf, "l")
     await harness.start(Deaf, "r", "b")
-    left = harness.a.bring_up("l")
+    left = harness.a.activate("l")
     await harness.ownership().link(left, "r", on=True)
     await harness.ownership().link(left, "r", on=False)
     await harness.c.bindings.stop("r")
@@ -236,7 +236,7 @@ async def test_an_undone_link_ties_nobody_and_nobody_links_to_the_dead(
     for bad in ("l", "", 7, "~a/1"):
         with pytest.raises(UsageError):
             await harness.ownership().link(left, bad, on=True)
-    harness.a.tenancy.believes = False
+    harness.a.host_lease.believes = False
     with pytest.raises(Fenced):
         await harness.ownership().link(left, "w", on=True)
 

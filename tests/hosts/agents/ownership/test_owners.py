@@ -34,7 +34,7 @@ def proxy(name: str) -> AgentProxy:
 async def test_every_kind_of_owner_by_its_name_in_the_group(harness: OwnershipCluster, /) -> None:
     ownership, until = harness.ownership(), harness.a.now() + 5
     await harness.start(Plain, "mum")
-    agent = harness.a.bring_up("mum").agent
+    agent = harness.a.activate("mum").agent
     lease = await harness.a.host.leases.grant(10)
     assert await ownership.owners_of(None, until) == ()
     assert await ownership.owners_of("mum", until) == ("agent:mum",)

@@ -87,17 +87,17 @@ async def test_an_agent_that_fits_no_host_waits_for_the_next_host(
     await harness.end("c")
     await harness.pass_time(30)
     assert harness.numbers() == {"": 5}
-    assert not harness.leader.placement.replacer.idle
+    assert not harness.leader.placement.failover.idle
     assert await passes_within(harness, 60) <= 60 / BACKOFF_MAX_S * 1.5, "it spins"
     await harness.join("d", labels={"gpu": "a100"})
     assert harness.numbers() == {"d": 5}
     await harness.pass_time(1)
-    assert harness.leader.placement.replacer.idle
+    assert harness.leader.placement.failover.idle
 
 
 async def passes_within(harness: PlacementCluster, seconds: float) -> int:
     """How often the leader scans for agents without a host."""
-    replacer = harness.leader.placement.replacer
+    replacer = harness.leader.placement.failover
     before = replacer.statistics()["passes_total"]
     await harness.pass_time(seconds)
     return replacer.statistics()["passes_total"] - before
@@ -272,4 +272,4 @@ async def test_failed_agents_are_left_alone(harness: PlacementCluster, /) -> Non
     before = harness.numbers()["c"]
     await harness.end("c")
     await harness.pass_time(5)
-    assert harness.numbers()[""] == before and harness.leader.placement.replacer.idle
+    assert harness.numbers()[""] == before and harness.leader.placement.failover.idle

@@ -103,7 +103,7 @@ class FakeState:
         self.begin(turn).writes[self._full(key)] = codec.encode_value(value)
 
 
-class FakeTenancy:
+class FakeHostLease:
     """Valid for as long as the scenario says."""
 
     def __init__(self) -> None:
@@ -125,7 +125,7 @@ class MiniEngine:
         self.problems: list[str] = []
         self.group.failures.failed = lambda _, text, cause: self.problems.append(f"{text}: {cause}")
         loop: Any = harness.mini.loop
-        self.pace = TurnGate(loop, self.now)
+        self.gate = TurnGate(loop, self.now)
         self.mailboxes = LineStatistics()
         self.context = SimpleNamespace(
             group=host.group,
@@ -135,7 +135,7 @@ class MiniEngine:
             on_problem=self.problems.append,
             error_log=host.group.error_log,
         )
-        self.tenancy = FakeTenancy()
+        self.host_lease = FakeHostLease()
         self.bindings = Bindings(host.group)
         self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self.live: dict[str, Activation] = {}
@@ -147,26 +147,26 @@ class MiniEngine:
         """What prevents agents from activating."""
         self.before_commit: Callable[[str], Awaitable[None]] | None = None
         me: Any = self
-        self.crashes = Crashes(me.context, self.bindings, me.tenancy)
+        self.crashes = Crashes(me.context, self.bindings, me.host_lease)
         self.this_host = DeliveryHost(
-            lambda: self.tenancy.lease, self.tenancy.valid, self.placed_here, self.bring_up
+            lambda: self.host_lease.lease, self.host_lease.valid, self.placed_here, self.activate
         )
         restarts = Restarts(
             me.context,
             self.bindings,
             self.this_host,
-            let_go=lambda activation: self.let_go(activation.name),
-            vouch=lambda *_: None,
+            deactivate=lambda activation: self.deactivate(activation.name),
+            on_left=lambda *_: None,
         )
         self.parts = SimpleNamespace(
             reminders=reminders(me.context, self.this_host),
             timers=Timers(me.context),
             restarts=restarts,
-            supervisor=HealthMonitor(me.context, self.live, restarts, StateCopies(me.context)),
+            health_monitor=HealthMonitor(me.context, self.live, restarts, StateCopies(me.context)),
         )
-        self.may_act = self.tenancy.valid
+        self.may_act = self.host_lease.valid
         self.repair_of = restarts.repair_of
-        self.on_corrupt = self.parts.supervisor.on_error
+        self.on_corrupt = self.parts.health_monitor.on_error
         self.services = self.parts
         self.is_stopping = False
         self.listeners: list[Callable[[list[Any], list[Any]], None]] = [
@@ -182,15 +182,15 @@ class MiniEngine:
         """The same as for the activations of a real host."""
         cause = as_agent_error(error)
         self.broken.append(cause)
-        self.let_go(activation.name)
-        self.parts.restarts.on_broke(activation, cause)
+        self.deactivate(activation.name)
+        self.parts.restarts.on_failed(activation, cause)
 
     def on_started(self, activation: Activation) -> None:
         self.brought_up.append(activation.name)
-        self.parts.restarts.on_brought_up(activation)
+        self.parts.restarts.on_started(activation)
 
     async def wait_valid(self, until: float, alive: Callable[[], bool]) -> bool:
-        return self.tenancy.valid() and alive()
+        return self.host_lease.valid() and alive()
 
     def on_dead(self, name: str, message: Message, why: str) -> None:
         return None
@@ -201,9 +201,9 @@ class MiniEngine:
     # --- interface for the components -------------------------------------------------------------
 
     def placed_here(self, record: AgentRecord) -> bool:
-        return record.host == self.host_id and record.lease == self.tenancy.lease != 0
+        return record.host == self.host_id and record.lease == self.host_lease.lease != 0
 
-    def bring_up(self, name: str) -> Activation:
+    def activate(self, name: str) -> Activation:
         record = self.group.machine.agent(name)
         if record is None:
             raise AgentNotFound(name)
@@ -212,7 +212,7 @@ class MiniEngine:
             return found
         if not self.placed_here(record):
             raise Moved(name, host=record.host, epoch=record.epoch)
-        if not self.tenancy.valid():
+        if not self.host_lease.valid():
             raise Fenced(name)
         if record.status == "failed":
             raise StartFailed(name)
@@ -233,18 +233,18 @@ class MiniEngine:
             if activation is None:
                 continue
             if record is None or record.epoch != activation.epoch:
-                self.let_go(name)
+                self.deactivate(name)
             else:
                 activation.take(record)
         for listener in self.listeners:
             listener(list(changes), list(machine.effects.agent_downs))
 
-    def let_go(self, name: str) -> None:
+    def deactivate(self, name: str) -> None:
         """Deactivate the agent, as a passivation, a move or a loss does."""
         activation = self.live.pop(name, None)
         if activation is not None:
             self.parts.timers.on_gone(activation)
-            self.parts.supervisor.on_gone(activation)
+            self.parts.health_monitor.on_gone(activation)
             for message in activation.drop(LifecycleEvent.LOST):
                 message.fail(Fenced(f"agent {name!r} left this host"))
 
@@ -254,7 +254,7 @@ class MiniEngine:
                 part.stop()
         await self.parts.restarts.wait_stopped()
         for activation in list(self.live.values()):
-            self.let_go(activation.name)
+            self.deactivate(activation.name)
             await activation.wait_ended()
 
 
@@ -273,7 +273,7 @@ class FakeCluster:
     async def join(self) -> None:
         for engine in self.engines.values():
             lease = await engine.host.leases.grant(LEASE_S)
-            engine.tenancy.lease = lease.id
+            engine.host_lease.lease = lease.id
 
     async def start(
         self,
@@ -288,7 +288,7 @@ class FakeCluster:
         kind = self.a.classes.of(cls).kind
         engine = self.engines[at]
         record, _ = await engine.bindings.start(
-            name, kind, host=at, lease=engine.tenancy.lease, status="placed", **options
+            name, kind, host=at, lease=engine.host_lease.lease, status="placed", **options
         )
         await self.settle()
         return record
@@ -305,7 +305,7 @@ class FakeCluster:
             else:
                 ended.set_exception(error)
 
-        self.engines[at].bring_up(name).post(work, label="story", done=done)
+        self.engines[at].activate(name).post(work, label="story", done=done)
         await ended
 
     async def take_over(self, name: str, to: str) -> AgentRecord:
@@ -318,7 +318,7 @@ class FakeCluster:
         assert record is not None
         await engine.group.propose(commands.lease_revoke(record.lease), 16, 1)
         bound = await engine.bindings.bind(
-            name, record.epoch, to, engine.tenancy.lease, "take", timeout=1
+            name, record.epoch, to, engine.host_lease.lease, "take", timeout=1
         )
         await self.settle()
         return bound

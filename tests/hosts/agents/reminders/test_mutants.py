@@ -89,7 +89,7 @@ async def set_by_each_activation(harness: FakeCluster) -> None:
 async def taken_out_of_memory(harness: FakeCluster) -> None:
     await harness.start(Counter)
     await harness.turn("x", remind("bill", after=5))
-    harness.a.let_go("x")
+    harness.a.deactivate("x")
     await harness.pass_time(10)
     assert harness.value("x", "bill") == 1
 
@@ -146,7 +146,7 @@ class OnlyInMemory(Reminders):
     """Fires for agents that are in memory."""
 
     def _begin(self, delivery: Delivery) -> None:
-        here = self._this_host.bring_up.__self__.live  # type: ignore[attr-defined]
+        here = self._this_host.activate.__self__.live  # type: ignore[attr-defined]
         if delivery.name in here:
             super()._begin(delivery)
 

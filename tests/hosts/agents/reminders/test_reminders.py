@@ -134,7 +134,7 @@ async def test_a_handler_may_set_its_own_reminder_again(harness: FakeCluster, /)
 async def test_a_reminder_activates_a_passive_agent(harness: FakeCluster, /) -> None:
     await harness.start(Clerk)
     await harness.turn("x", remind("bill", after=5))
-    harness.a.let_go("x")
+    harness.a.deactivate("x")
     assert harness.a.live == {}
     await harness.pass_time(6)
     assert harness.value("x", "bill") == 1 and "x" in harness.a.live
@@ -272,10 +272,10 @@ async def test_a_cluster_fault_does_not_count_as_a_failed_attempt(harness: FakeC
 async def test_nothing_fires_while_the_host_may_not_act(harness: FakeCluster, /) -> None:
     await harness.start(Clerk)
     await harness.turn("x", remind("bill", after=5))
-    harness.a.tenancy.believes = False
+    harness.a.host_lease.believes = False
     await harness.pass_time(60)
     assert fired == []
-    harness.a.tenancy.believes = True
+    harness.a.host_lease.believes = True
     harness.a.parts.reminders.on_held()
     await harness.settle()
     assert harness.value("x", "bill") == 1

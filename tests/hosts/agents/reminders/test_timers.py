@@ -39,7 +39,7 @@ class Clock(Agent):
 
 async def clock_of(harness: FakeCluster) -> Clock:
     await harness.start(Clock)
-    agent: Any = harness.a.bring_up("x").agent
+    agent: Any = harness.a.activate("x").agent
     await harness.settle()
     return agent
 
@@ -103,7 +103,7 @@ async def test_a_timer_ends_with_its_activation(harness: FakeCluster, /) -> None
     clock.timer(clock.tick, every=1)
     activation = harness.a.live["x"]
     assert harness.a.parts.timers.has(activation)
-    harness.a.let_go("x")
+    harness.a.deactivate("x")
     await harness.pass_time(10)
     assert clock.ticks == [] and not harness.a.parts.timers.has(activation)
     with pytest.raises(Fenced):
@@ -115,12 +115,12 @@ async def test_no_turn_begins_while_the_host_may_not_act(harness: FakeCluster, /
 
     clock = await clock_of(harness)
     clock.timer(clock.tick, every=1)
-    harness.a.tenancy.believes = False
+    harness.a.host_lease.believes = False
     await harness.pass_time(10)
     assert clock.ticks == []
     with pytest.raises(Fenced):
         clock.timer(clock.tick, every=1)
-    harness.a.tenancy.believes = True
+    harness.a.host_lease.believes = True
     harness.a.live["x"].nudge()
     await harness.pass_time(1.5)
     assert len(clock.ticks) == 2  # the delayed one, and then on schedule
@@ -154,7 +154,7 @@ def test_a_timer_beside_the_mailbox_is_found() -> None:
         harness.a.parts.timers = RunsAtOnce(me.context)
         clock = await clock_of(harness)
         clock.timer(clock.tick, after=1)
-        harness.a.tenancy.believes = False
+        harness.a.host_lease.believes = False
         await harness.pass_time(10)
         assert clock.ticks == []
 

@@ -65,7 +65,7 @@ async def done_once(harness: StateCluster) -> None:
     agent.state.close()
     again = await agent.place.open(agent.holder.record)
     assert await again.state.get("e") == "newer than the turn that can be done again"
-    assert again.settling.redone == 0
+    assert again.resolver.redone == 0
     await both(again, 2)
     again.fail_at("strong")
     with pytest.raises(InvariantBroken):
@@ -76,7 +76,7 @@ async def done_once(harness: StateCluster) -> None:
     last.state.close()
     last = await agent.place.open(last.holder.record)
     assert await shown(last) == after(1, 2, 3)
-    assert last.settling.redone == 0
+    assert last.resolver.redone == 0
 
 
 class Doubt:

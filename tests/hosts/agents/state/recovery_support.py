@@ -96,7 +96,7 @@ async def counted_once() -> None:
         assert await shown(agent) == after(1, 2)
         await cluster.kill("a")
         there = await take_over(agent, b)
-        assert there.settling.redone == 1
+        assert there.resolver.redone == 1
         assert await shown(there) == after(1, 2)
         await both(there, 3)
         again = await cluster.restart("a")

@@ -120,8 +120,8 @@ class Agent:
         return self.state._committer  # pyright: ignore[reportPrivateUsage]
 
     @property
-    def settling(self) -> Any:
-        return self.state._settling  # pyright: ignore[reportPrivateUsage]
+    def resolver(self) -> Any:
+        return self.state._resolver  # pyright: ignore[reportPrivateUsage]
 
     @asynccontextmanager
     async def turn(

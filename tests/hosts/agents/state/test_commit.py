@@ -33,7 +33,7 @@ async def test_a_mixed_turn_happens_in_both_planes(harness: StateCluster) -> Non
     again = await harness.place("b").take(agent.holder.record)
     there = await harness.place("b").open(again)
     assert await shown(there) == after(1, 2, 3)
-    assert there.settling.redone == 0, "it had come from a: nothing to do again"
+    assert there.resolver.redone == 0, "it had come from a: nothing to do again"
     await both(there, 4)
     assert await shown(there) == after(1, 2, 3, 4)
 
@@ -57,7 +57,7 @@ async def test_the_next_host_completes_a_commit_that_a_crash_interrupted(
         agent.state.close()
         record = await harness.place(where).take(agent.holder.record)
         there = await harness.place(where).open(record)
-        assert there.settling.redone == 1
+        assert there.resolver.redone == 1
         assert await shown(there) == after(1, 2)
         assert there.progress.mark.number == 2
         await both(there, 3)
