@@ -48,6 +48,7 @@ ALIASES: Final = {
     "quorate.hosts.cluster": "quorate.hosts.testing.cluster",
     "quorate.hosts.health.answer": "quorate.hosts.health.diagnosis",
     "quorate.hosts.model.published": "quorate.hosts.model.topic_messages",
+    "quorate.hosts.model.remote_errors": "quorate.hosts.user_code.remote_errors",
     "quorate.hosts.model.timing": "quorate.hosts.model.method_latency",
     "quorate.hosts.queues.working": "quorate.hosts.queues.handler_runner",
     "quorate.hosts.sync.roots": "quorate.hosts.sync.client_and_host",

@@ -18,7 +18,7 @@ from quorate.hosts.agents.runs import execution, local_runs
 from quorate.hosts.agents.runs.journal import Journal, Writes
 from quorate.hosts.agents.runs.rows import StepRow, stamped
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
-from quorate.hosts.model.value_validation import encoded
+from quorate.hosts.user_code.value_validation import encoded
 
 
 class LeaseIgnoringRunner(StepRunner):

@@ -22,8 +22,8 @@ from quorate.chaos.virtual.time import EventQueue
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.errors import StorageFull
 from quorate.hosts.agents.runs import step_runner
-from quorate.hosts.model import failures
-from quorate.hosts.model.event_loop_affinity import warn_once
+from quorate.hosts.user_code import failures
+from quorate.hosts.user_code.event_loop_affinity import warn_once
 
 HOST_IDS = "abcdefg"
 FOLDERS_IN_TRACEBACK = re.compile(r'(?<=File ")[^"\n]*[/\\]')

@@ -30,7 +30,7 @@ from quorate.hosts.ai.schemas import misfit
 from quorate.hosts.ai.tools import AGAIN
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.model.durable import fitting_id, request_id
-from quorate.hosts.model.value_validation import encoded
+from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

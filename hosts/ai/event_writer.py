@@ -49,7 +49,7 @@ from quorate.hosts.ai.events import (
     ToolResult,
 )
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.value_validation import encoded
+from quorate.hosts.user_code.value_validation import encoded
 
 VALUE_BYTES_MAX: Final = 64 * 1024
 """Arguments and results whose JSON is larger are truncated in events."""

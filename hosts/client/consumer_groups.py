@@ -21,7 +21,6 @@ from quorate.core.group.leases import Leases
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.model import failures
 from quorate.hosts.model.envelope import shortened_trace, writable
 from quorate.hosts.queues import sigterm
 from quorate.hosts.queues.worker_messages import CALL_S
@@ -29,6 +28,7 @@ from quorate.hosts.queues.workers import GRACE_S, SUSPECT_POLL_S
 from quorate.hosts.topics import remote_groups, rows
 from quorate.hosts.topics.consumers import Consumers, Process, hand_back_all
 from quorate.hosts.topics.remote_groups import ROUND_MESSAGES, Answer, ConsumerGroupId, State
+from quorate.hosts.user_code import failures
 
 WAIT_S: Final = 5.0
 """How long one request waits for a message. The next one has a fresh state."""

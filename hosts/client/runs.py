@@ -35,7 +35,7 @@ from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.value_validation import check_id
+from quorate.hosts.user_code.value_validation import check_id
 
 R = TypeVar("R")
 Heard = dict[str, Any] | NotFound | None

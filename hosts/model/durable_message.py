@@ -12,7 +12,7 @@ from quorate.core import codec
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.retry import Retry, error_classes
 from quorate.core.tracing import Carried
-from quorate.hosts.model.remote_errors import class_name
+from quorate.hosts.user_code.remote_errors import class_name
 
 DEAD: Final = "quorate.dead"
 """The namespace that lists dead letters by time and message key."""

@@ -33,9 +33,9 @@ from quorate.core.overload_errors import (
     OverloadTimeout,
 )
 from quorate.core.value_checks import is_simple, writable
-from quorate.hosts.model.failures import text_of
 from quorate.hosts.model.message import Message, Sender
-from quorate.hosts.model.remote_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
+from quorate.hosts.user_code.failures import text_of
+from quorate.hosts.user_code.remote_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
 
 TYPE: Final = "agents"
 """The type of the message that carries a batch, under `b`."""

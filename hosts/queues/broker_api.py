@@ -7,11 +7,11 @@ from asyncio import get_running_loop
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from quorate.hosts.model.value_validation import encoded
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.handler_runner import Limits, ReportingStage, Verdict
 from quorate.hosts.queues.job import Job
 from quorate.hosts.queues.queue import Queue
+from quorate.hosts.user_code.value_validation import encoded
 
 Handler = Callable[[Job[Any]], Awaitable[Verdict]]
 UNTIL_REPORTED_S: Final = 365 * 86400.0

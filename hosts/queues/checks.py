@@ -8,7 +8,7 @@ from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, UsageError
 from quorate.core.machine.jobs.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
 from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
-from quorate.hosts.model.value_validation import check_id
+from quorate.hosts.user_code.value_validation import check_id
 
 NAME_BYTES_MAX: Final = 128
 ID_BYTES_MAX: Final = 256

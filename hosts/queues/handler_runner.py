@@ -24,16 +24,16 @@ from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
 from quorate.core.tasks import resolve, start_task
 from quorate.core.typed.type_hints import call_signature, function_hints
-from quorate.hosts.model.call_user_code import abandoned_threads, call_function
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.remote_errors import class_name
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.worker_messages import View
+from quorate.hosts.user_code.call_user_code import abandoned_threads, call_function
+from quorate.hosts.user_code.failures import text_of
+from quorate.hosts.user_code.remote_errors import class_name
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 log = logging.getLogger("quorate.queues")
 

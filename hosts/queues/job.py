@@ -12,9 +12,9 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
 from quorate.core.public_api import PublicApi
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, describe_large, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, describe_large, encoded
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport

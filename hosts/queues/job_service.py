@@ -22,6 +22,7 @@ from quorate.core.errors import (
     StorageFull,
     UsageError,
 )
+from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.commands import JOBS_VERSION
 from quorate.core.machine.jobs import job_commands
@@ -38,8 +39,6 @@ from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, 
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import PageBudget
-from quorate.hosts.model.batching import Batcher, BatchLimits
-from quorate.hosts.model.value_validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
 from quorate.hosts.queues.legacy_workers import LegacyWorkers
@@ -48,6 +47,7 @@ from quorate.hosts.queues.waits import Waits
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View, size_of
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
+from quorate.hosts.user_code.value_validation import check_size
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

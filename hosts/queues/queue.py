@@ -28,13 +28,13 @@ from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
 from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.outbox import JobOutbox, RunJob, committing_turn, put_in_run
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.worker_messages import PutOptions, View, chunks, put_outcome
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport

@@ -24,7 +24,7 @@ from typing import Any, Final, TypeVar
 
 from quorate.core.group.loop_guard import complete
 from quorate.core.platform import thread_exists
-from quorate.hosts.model.call_user_code import use_executor
+from quorate.hosts.user_code.call_user_code import use_executor
 
 T = TypeVar("T")
 Serve = Callable[[asyncio.AbstractEventLoop], None]

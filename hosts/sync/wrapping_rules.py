@@ -13,8 +13,8 @@ from functools import lru_cache, update_wrapper
 from typing import Any, Final
 
 from quorate.core.retry import Retry
-from quorate.hosts.model.call_user_code import call_in_thread
 from quorate.hosts.queues.handler_runner import Stage
+from quorate.hosts.user_code.call_user_code import call_in_thread
 
 WITHOUT_COROUTINES: Final = frozenset(
     {"AgentProxy", "Asks", "Followed", "LocalLayer", "Partition", "Tells"}

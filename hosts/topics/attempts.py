@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
-from quorate.hosts.model.failures import text_of
 from quorate.hosts.topics.rows import Row
+from quorate.hosts.user_code.failures import text_of
 
 RETRY: Final = Retry(8)
 WHY_CHARS_MAX: Final = 500

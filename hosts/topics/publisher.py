@@ -23,9 +23,9 @@ from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.machine import results
 from quorate.core.tuples import maker
-from quorate.hosts.model.batching import Batcher, BatchLimits
 from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.topics import rows

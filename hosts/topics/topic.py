@@ -20,7 +20,6 @@ from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry, retry_of
-from quorate.hosts.model.call_user_code import call_function
 from quorate.hosts.model.topic_messages import Message, check_word
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
@@ -32,6 +31,7 @@ from quorate.hosts.topics.remote_groups import ConsumerGroupId
 from quorate.hosts.topics.subject_index import SubjectIndex
 from quorate.hosts.topics.topics import Topics
 from quorate.hosts.topics.watch import Reader, place_of
+from quorate.hosts.user_code.call_user_code import call_function
 
 T = TypeVar("T")
 

@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager, nullcontext
 import pytest
 
 import quorate
-from quorate.hosts.model import call_user_code as functions
-from quorate.hosts.model.call_user_code import call_function, call_in_thread
 from quorate.hosts.queues import handler_runner
+from quorate.hosts.user_code import call_user_code as functions
+from quorate.hosts.user_code.call_user_code import call_function, call_in_thread
 
 pytestmark = pytest.mark.processes
 

@@ -22,7 +22,7 @@ MATCH_ERROR_TEXT = {
     "hosts/ai/budget.py": "an error of this process",
     "hosts/ai/stream_errors.py": "errors of model providers",
     "hosts/ai/events.py": "compares two errors",
-    "hosts/model/call_user_code.py": "an error of asyncio",
+    "hosts/user_code/call_user_code.py": "an error of asyncio",
     "hosts/settings/text_files.py": "an error of tomllib",
     "hosts/sync/client_and_host.py": "an error of this process",
 }

@@ -28,6 +28,7 @@ ADAPTERS = "hosts/adapters"
 RANKS = {
     **dict.fromkeys(("core/errors", "core/forks", "core/version"), 0),
     "core/aliases": -1,
+    "hosts/user_code": 4.2,
     "hosts/model": 4.5,
     "hosts/topics": 14.7,  # its consumer groups stop as the workers of queues do
     "hosts/queues": 14.5,  # it uses runs, and the API of agents hands it out
@@ -448,7 +449,7 @@ def self_keeps_its_type(source: Source) -> list[Finding]:
 
 TASK_CREATORS = (
     *("core/tasks.py", "hosts/agents/runs/replay/", "hosts/agents/runs/executor.py"),
-    *("hosts/model/call_user_code.py", "hosts/testing/"),
+    *("hosts/user_code/call_user_code.py", "hosts/testing/"),
     "hosts/adapters/celery/",  # it has a loop of its own
 )
 """Code that is written for eager tasks too."""

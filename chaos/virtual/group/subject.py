@@ -19,8 +19,8 @@ from quorate.chaos.virtual.group.observers import telling
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
 from quorate.core import codec
-from quorate.hosts.model.value_validation import loaded
 from quorate.hosts.runtime import wiring
+from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.chaos.patches import Change

@@ -11,11 +11,11 @@ from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pagination import PageBudget
 from quorate.hosts.admin.rpc.call import Call
-from quorate.hosts.model.value_validation import check_size
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer, Kind
 from quorate.hosts.queues.job_service import PAGE_BYTES, Jobs, checked_report
 from quorate.hosts.queues.worker_messages import PutOptions, Turn, View
+from quorate.hosts.user_code.value_validation import check_size
 
 SILENT_WORKER_S: Final = 1.5
 """A client with an open call sends a pulse twice a second."""

@@ -47,7 +47,6 @@ from quorate.hosts.agents.activation.yielding import (
 )
 from quorate.hosts.model.classes import AgentClass, Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
-from quorate.hosts.model.failures import as_agent_error, text_of
 from quorate.hosts.model.fence import Fence
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
@@ -56,6 +55,7 @@ from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.user_code.failures import as_agent_error, text_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -26,19 +26,19 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.tasks import end_tasks, resolve, start_task
+from quorate.core.time_slicing import in_slices
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.yielding import TurnGate
-from quorate.hosts.model.call_user_code import call_in_task
 from quorate.hosts.model.failed_starts import reason_of
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 from quorate.hosts.model.log_context import belong_to
 from quorate.hosts.model.message import Message, Work
 from quorate.hosts.model.names import home_of
 from quorate.hosts.model.start_spec import spec_of
-from quorate.hosts.model.time_slicing import in_slices
+from quorate.hosts.user_code.call_user_code import call_in_task
+from quorate.hosts.user_code.failures import as_agent_error
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings

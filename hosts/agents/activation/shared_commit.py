@@ -17,9 +17,9 @@ from quorate.hosts.agents.activation.failed_turns import label_error
 from quorate.hosts.agents.activation.mailbox import MailboxHost
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.envelope import error_of, error_parts, isolated_answer
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import Turn
+from quorate.hosts.user_code.failures import as_agent_error
 
 COMMIT_DELAY_MAX_S: Final = 0.005
 """A commit collects turns for half as long as the previous one took, up to this limit."""

@@ -21,8 +21,8 @@ from quorate.core.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.model.blocking import THREADS, PoolOptions
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.user_code.failures import as_agent_error
 
 CONCURRENCY: Final = 8
 """The default size of a pool."""

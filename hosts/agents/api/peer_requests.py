@@ -28,8 +28,8 @@ from quorate.core.pagination import PageBudget
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import Status
+from quorate.hosts.user_code.failures import as_agent_error
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -29,6 +29,7 @@ from quorate.core.group.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.tasks import resolve
+from quorate.core.time_slicing import in_slices
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
@@ -40,7 +41,6 @@ from quorate.hosts.agents.directory.hosts import (
 )
 from quorate.hosts.model.classes import Classes
 from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.time_slicing import in_slices
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

@@ -6,8 +6,8 @@ from typing import Final
 
 from quorate.core.errors import AgentError
 from quorate.core.retry import Retry, backoff_s
-from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.remote_errors import class_name
+from quorate.hosts.user_code.failures import text_of
+from quorate.hosts.user_code.remote_errors import class_name
 
 UNDELIVERED_FIRST_S: Final = 0.1
 UNDELIVERED_MAX_S: Final = 5.0

@@ -41,7 +41,7 @@ from quorate.hosts.agents.runs.step_gate import waiting_for
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command

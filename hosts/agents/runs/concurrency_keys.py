@@ -18,7 +18,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, read_run, waking
 from quorate.hosts.model.durable import check_key_limit
-from quorate.hosts.model.value_validation import check_id
+from quorate.hosts.user_code.value_validation import check_id
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from quorate.core.tasks import shield
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.rows import CONTINUE, RunRow, StepRow
-from quorate.hosts.model.value_validation import loaded
+from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

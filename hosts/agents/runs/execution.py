@@ -40,10 +40,10 @@ from quorate.hosts.agents.runs.step_runner import StepRunner, with_traceback
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.watch import suspension_text
 from quorate.hosts.model.envelope import error_parts
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX
+from quorate.hosts.user_code.failures import as_agent_error
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

@@ -23,8 +23,8 @@ from quorate.hosts.agents.runs.rows import BEGUN, FOREVER_MS, WARNING, StepRow, 
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.waits import Wait, Waits
-from quorate.hosts.model.call_user_code import failed
 from quorate.hosts.model.envelope import error_parts
+from quorate.hosts.user_code.call_user_code import failed
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

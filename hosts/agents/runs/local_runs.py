@@ -50,7 +50,7 @@ from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.value_validation import (
+from quorate.hosts.user_code.value_validation import (
     ARGUMENTS_MARK,
     RUN_ARGUMENTS,
     VALUE_BYTES_MAX,

@@ -30,7 +30,7 @@ from quorate.hosts.agents.runs.rows import (
     read_pieces,
     stamped,
 )
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

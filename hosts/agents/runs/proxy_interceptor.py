@@ -31,7 +31,7 @@ from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.names import check_durable
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.value_validation import check_id
+from quorate.hosts.user_code.value_validation import check_id
 
 if TYPE_CHECKING:
     from quorate.hosts.model.classes import Method

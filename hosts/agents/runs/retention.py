@@ -34,7 +34,7 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.model.envelope import error_parts
 from quorate.hosts.model.leader_task import LeaderTask
-from quorate.hosts.model.value_validation import RUN_ARGUMENTS
+from quorate.hosts.user_code.value_validation import RUN_ARGUMENTS
 
 if TYPE_CHECKING:
     from quorate.core.machine.commands import Command

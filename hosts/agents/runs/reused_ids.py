@@ -20,7 +20,7 @@ from quorate.hosts.agents.runs.rows import (
     step_key,
 )
 from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.value_validation import loaded
+from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

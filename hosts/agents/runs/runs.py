@@ -38,7 +38,7 @@ from quorate.hosts.agents.runs.sliced_pages import DeferredPages, read_at_once
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.value_validation import check_id, check_size
+from quorate.hosts.user_code.value_validation import check_id, check_size
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory

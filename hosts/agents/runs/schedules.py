@@ -26,7 +26,7 @@ from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
 from quorate.hosts.model.leader_task import LeaderTask
-from quorate.hosts.model.value_validation import check_id
+from quorate.hosts.user_code.value_validation import check_id
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

@@ -32,14 +32,19 @@ from quorate.hosts.agents.runs.step_gate import StepGate, step_owner
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
 from quorate.hosts.agents.state.reads import out_of_reach
-from quorate.hosts.model.call_user_code import Outcome, call_in_task, call_in_thread, call_on_loop
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
-from quorate.hosts.model.event_loop_affinity import needs_loop
-from quorate.hosts.model.failures import as_agent_error, trace_of
 from quorate.hosts.model.log_context import working
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.value_validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.user_code.call_user_code import (
+    Outcome,
+    call_in_task,
+    call_in_thread,
+    call_on_loop,
+)
+from quorate.hosts.user_code.event_loop_affinity import needs_loop
+from quorate.hosts.user_code.failures import as_agent_error, trace_of
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

@@ -37,7 +37,7 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.agents.runs.watch import find_run
 from quorate.hosts.model.envelope import decode_call, shortened_trace
-from quorate.hosts.model.value_validation import describe_large, loaded
+from quorate.hosts.user_code.value_validation import describe_large, loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

@@ -37,7 +37,7 @@ from quorate.hosts.agents.runs.step_gate import waiting_for
 from quorate.hosts.agents.runs.steps import is_in_run
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of
-from quorate.hosts.model.value_validation import loaded
+from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

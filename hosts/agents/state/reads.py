@@ -23,7 +23,7 @@ from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.turn import current_turn
-from quorate.hosts.model.value_validation import loaded
+from quorate.hosts.user_code.value_validation import loaded
 
 # --------------------------------------------------------------------------------------------------
 # Reads an agent's state: first the current turn's writes, and then the stored values.

@@ -16,9 +16,9 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import codec
-from quorate.hosts.model import remote_errors
 from quorate.hosts.model.envelope import error_of, error_parts
-from quorate.hosts.model.failures import as_agent_error
+from quorate.hosts.user_code import remote_errors
+from quorate.hosts.user_code.failures import as_agent_error
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 

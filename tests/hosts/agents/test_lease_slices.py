@@ -6,8 +6,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.core import time_slicing
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.model import time_slicing
 
 AGENTS, SLICE = 120, 4
 

@@ -8,8 +8,8 @@ import pytest
 
 from quorate.core.errors import AgentError, UsageError
 from quorate.hosts.model.envelope import error_of, error_parts
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.signatures import signature_of
+from quorate.hosts.user_code.failures import as_agent_error
 
 if TYPE_CHECKING:
     from nowhere import Nothing

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from queue import Queue
 
 import quorate
-from quorate.hosts.model.event_loop_affinity import needs_loop
+from quorate.hosts.user_code.event_loop_affinity import needs_loop
 from tests.hosts.queues.support import on_three_hosts
 
 

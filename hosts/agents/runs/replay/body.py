@@ -42,8 +42,8 @@ from quorate.hosts.agents.runs.rows import (
 )
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
 from quorate.hosts.model.envelope import decode_call, encode_call, error_of
-from quorate.hosts.model.failures import text_of
-from quorate.hosts.model.value_validation import encoded
+from quorate.hosts.user_code.failures import text_of
+from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.output import EventChannel

@@ -31,11 +31,11 @@ from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.state.memory import AgentMemory
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import AgentSettings
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import LifecycleEvent
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.start_spec import spec_of
 from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.user_code.failures import as_agent_error
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 

@@ -5,7 +5,7 @@ import pytest
 import quorate
 from quorate.hosts.agents.runs import local_runs
 from quorate.hosts.agents.runs.rows import BEGUN, RUNS, STEPS, step_key
-from quorate.hosts.model.value_validation import RUN_ARGUMENTS
+from quorate.hosts.user_code.value_validation import RUN_ARGUMENTS
 from tests.hosts.agents.runs.scripted import CODE, fail, play, step
 
 pytestmark = pytest.mark.runner(3, run=play)

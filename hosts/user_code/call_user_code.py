@@ -21,7 +21,7 @@ from weakref import WeakKeyDictionary
 
 from quorate.core import platform
 from quorate.core.tasks import close_coroutine, shield
-from quorate.hosts.model.event_loop_affinity import needs_loop
+from quorate.hosts.user_code.event_loop_affinity import needs_loop
 
 T = TypeVar("T")
 THREADS_MAX: Final = 4096

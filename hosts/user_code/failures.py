@@ -9,7 +9,7 @@ from __future__ import annotations
 import traceback
 
 from quorate.core.errors import AgentError, QuorateError
-from quorate.hosts.model.remote_errors import (
+from quorate.hosts.user_code.remote_errors import (
     GROUP_DEPTH_MAX,
     class_name,
     details_of,
