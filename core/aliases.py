@@ -47,6 +47,7 @@ ALIASES: Final = {
     "quorate.hosts.ai.stand_in": "quorate.hosts.ai.fake_provider",
     "quorate.hosts.cluster": "quorate.hosts.testing.cluster",
     "quorate.hosts.health.answer": "quorate.hosts.health.diagnosis",
+    "quorate.hosts.model.own_errors": "quorate.hosts.user_code.remote_errors",
     "quorate.hosts.model.published": "quorate.hosts.model.topic_messages",
     "quorate.hosts.model.remote_errors": "quorate.hosts.user_code.remote_errors",
     "quorate.hosts.model.timing": "quorate.hosts.model.method_latency",

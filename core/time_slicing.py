@@ -1,4 +1,4 @@
-"""Spreads work on all agents of a host over several iterations of the event loop."""
+"""Spreads work on many items over several iterations of the event loop."""
 
 from __future__ import annotations
 

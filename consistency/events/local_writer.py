@@ -71,7 +71,7 @@ class LocalEventWriter:
             and self._doubtful is None
             and options.keys() <= QUICK_OPTIONS
             and options.get("session") is None
-            and self._storage.has_all_keys()
+            and self._storage.is_whole()
         )
 
     async def _append_now(self, event: Event, options: dict[str, Any]) -> Written:
@@ -141,7 +141,7 @@ class LocalEventWriter:
         """Whether a lost disk may have held the only copy of an event, which hides later ones."""
         return (
             self._folders_lost != self._storage.group.folders_lost
-            and not self._storage.has_all_keys()
+            and not self._storage.is_whole()
         )
 
     async def _open(self, timeout: float | None) -> None:
@@ -154,7 +154,7 @@ class LocalEventWriter:
         known = [
             s for s in await storage.elements(self._keys.strands, None, None) if s.startswith(mine)
         ]
-        if known and storage.has_all_keys():
+        if known and storage.is_whole():
             name = max(known, key=lambda strand: int(strand.removeprefix(mine), 16))
             self._go_on(name)
             return

@@ -39,7 +39,7 @@ class LogStorage(Protocol):
         """Return a stamp above `floor` and above all stamps that this host has seen."""
         ...
 
-    def has_all_keys(self) -> bool:
+    def is_whole(self) -> bool:
         """Whether this host has every key of the store."""
         ...
 

@@ -46,7 +46,7 @@ class Notifier:
 
     async def wait(self, other: Callable[[], Awaitable[None]]) -> None:
         """Wait for a change, for `other()`, or for the polling interval."""
-        timeout_s = RECHECK_S if self._storage.has_all_keys() else POLL_S
+        timeout_s = RECHECK_S if self._storage.is_whole() else POLL_S
         both: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(self._event.wait()),
             asyncio.ensure_future(other()),

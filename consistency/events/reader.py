@@ -162,7 +162,7 @@ class LogReader:
         if strand == STRONG:
             return self._strong.get(number)
         key = self._keys.event(strand, number)
-        if self._storage.has_all_keys():
+        if self._storage.is_whole():
             row = self._storage.peek(key)
         else:
             row = await self._storage.fetch(key, how.level, how.session, how.timeout)

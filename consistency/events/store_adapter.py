@@ -61,7 +61,7 @@ class StoreLogStorage(BaseLogStorage):
         self._keyspace.refuse_deleted()  # every append reads `actor`, so check here
         return super().actor
 
-    def has_all_keys(self) -> bool:
+    def is_whole(self) -> bool:
         return self._keyspace.whole
 
     def acks_locally(self) -> bool:

@@ -18,6 +18,8 @@ REPLICAS_DEFAULT = 3
 """The replica count for the first request, which is sent even if no store is known."""
 Parts = Callable[[int], frozenset[int]]
 """From a number of replicas to the partitions to compare."""
+OnSynced = Callable[[bool, list[Report]], None]
+"""Receives whether the comparison was complete, and the reports of its exchanges."""
 
 
 class RebalancerHooks:
@@ -105,7 +107,7 @@ class RingContext:
         now = self.clock.monotonic()
         return now - self.down_since.setdefault(host, now) >= self.config.dead_after_s
 
-    def sync(self, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]) -> None:
+    def sync(self, peer: str, parts: Parts, done: OnSynced) -> None:
         """Compare all stores with `peer`, and then call `done(complete, reports)`.
 
         `parts` maps each store's replica count to the partitions to compare.
@@ -121,7 +123,7 @@ class _PeerSync:
         context: RingContext,
         peer: str,
         parts: Parts,
-        done: Callable[[bool, list[Report]], None],
+        done: OnSynced
     ) -> None:
         self._context, self._peer, self._parts, self._done = context, peer, parts, done
         self._handled: set[str] = set()
@@ -129,8 +131,7 @@ class _PeerSync:
         self._reports: list[Report] = []
 
     def go(self) -> None:
-        groups = self._groups()
-        if groups:
+        if groups := self._groups():
             self._next(groups)
         else:
             self._done(True, self._reports)

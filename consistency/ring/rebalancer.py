@@ -134,9 +134,8 @@ class Rebalancer:
     def depends_on(self, host: str) -> bool:
         """Return whether `host` is the only member that holds some shard of an existing store."""
         context = self._context
-        if (
-            context.placement is None or len(context.members) < 2
-        ):  # the last member cannot be removed
+        # The last member cannot be removed.
+        if context.placement is None or len(context.members) < 2:
             return False
         return any(
             [h for h in context.placement.former(partition, replicas) if h in context.members]

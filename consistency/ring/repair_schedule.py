@@ -162,11 +162,9 @@ class RepairSchedule:
             return
         applied = meet(dict(report.applied) for report in reports)
         vector: dict[int, int] = {}
-        alone = any(
-            other not in self._compared
-            for other in self._context.up
-            if self._shares(other, placement)
-        )  # updates that this host's lost folder had acknowledged may exist only on other peers
+        # Updates that this host's lost folder had acknowledged may exist only on other peers.
+        uncompared = self._context.up.difference(self._compared)
+        alone = any(self._shares(other, placement) for other in uncompared)
         numbers = self._context.numbers_of_replicas().union(*(r.others.values() for r in reports))
         shards = {(n, p) for n in numbers for p in placement.held(host, n)}
         if everything and not alone and len({report.actors for report in reports}) == 1:
@@ -199,9 +197,8 @@ class RepairSchedule:
                 for other in others:
                     orphans.setdefault(other, set()).add((replicas, partition))
         if orphans:
-            self._acquisition.add_orphans(
-                {host: frozenset(orphans[host]) for host in sorted(orphans)}
-            )
+            by_host = {host: frozenset(orphans[host]) for host in sorted(orphans)}
+            self._acquisition.add_orphans(by_host)
 
     def _bury(self, placement: Placement) -> None:
         """Advance the vector for lost actors, once every peer has been compared since the loss."""

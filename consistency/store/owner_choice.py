@@ -95,12 +95,8 @@ async def answering_owner(
         if all(timeouts.is_silent(peer, ALL_SILENT_S) for peer in preferred):
             preferred = peers
         # An update cannot be taken back, so a reliable owner is worth the wait for its ping.
-        reliable = [
-            peer
-            for peer in preferred
-            if not (timeouts.has_failed(peer) or timeouts.is_silent(peer))
-        ]
-        preferred = reliable or preferred
+        working = [peer for peer in preferred if not timeouts.has_failed(peer)]
+        preferred = [peer for peer in working if not timeouts.is_silent(peer)] or preferred
         for peer in preferred if late else preferred[:1]:
             # If not even a ping can be sent, the update fails in the same way, with the reason.
             if timeouts.is_answering(peer) or not timeouts.ping(peer):

@@ -55,9 +55,7 @@ class Peer:
 
     def heard_at_s(self) -> float | None:
         """When the last byte of the peer came, in monotonic seconds."""
-        return (
-            self.inbound.heard_at_s if self.inbound is not None else self.link.liveness.heard_at_s
-        )
+        return self.link.liveness.heard_at_s if self.inbound is None else self.inbound.heard_at_s
 
     def retire(self, inbound: Inbound) -> None:
         """Add the counters of a closed or replaced connection to the totals."""

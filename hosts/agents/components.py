@@ -197,10 +197,10 @@ class AgentComponents:
             deactivate=self.activations.lose,
             on_left=self.calls.on_left,
         )
-        self.state_copies = StateCopies(context)
+        self.copies = StateCopies(context)
         self.latency_targets = LatencyTargets(context, self.classes, topics.events.emit)
         self.health_monitor = HealthMonitor(
-            context, self.activations.live, self.restarts, self.state_copies
+            context, self.activations.live, self.restarts, self.copies
         )
         self.activations.gates.append(self.restarts.check)
         self.activations.needed_by += [self.timers.has, self.local_runs.has]
@@ -239,4 +239,4 @@ class AgentComponents:
 
     def _reports(self) -> list[Any]:
         """Collect the reports of failovers, partitions and restores."""
-        return [*self.states.reports(), *self.minority.kept, *self.state_copies.reports]
+        return [*self.states.reports(), *self.minority.kept, *self.copies.reports]

@@ -72,7 +72,7 @@ class Members(PublicApi):
         self._moved: dict[str, str] = {}
         """New addresses that members reported to this host, to be forwarded to the leader."""
         self._hand_over = HandOver(runtime)
-        self.redirector = ClientRedirector(runtime)
+        self.departure = ClientRedirector(runtime)
         self.work = WorkHandOver(runtime)
         runtime.group.versions.on_rejected = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
@@ -247,7 +247,7 @@ class Members(PublicApi):
         try:
             if not force:
                 await asyncio.gather(
-                    self.redirector.before_removing(host_id, timeout_s / 2),
+                    self.departure.before_removing(host_id, timeout_s / 2),
                     self.work.before_removing(host_id, timeout_s / 2, timeout_s),
                 )
                 await self._hand_over.before_removing(host_id, until - now())

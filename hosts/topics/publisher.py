@@ -227,8 +227,8 @@ class Publisher:
         plane = core.plane
         store_options.refuse_local_options(core.what(row.topic), request)
         first = await self._here(row, request)
-        if not await plane.notification.until(
-            partial(self._unsequenced.is_placed, row), request.until
+        is_placed = partial(self._unsequenced.is_placed, row)
+        if not await plane.notification.until(is_placed, request.until
         ):
             raise OutcomeUnknown(
                 f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "

@@ -43,12 +43,11 @@ class InProcessFault(Fault):
 
     async def shown(self, context: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
-        if (
-            host not in context.cluster.up
-            or context.cluster.lives(host) > self.affected.facts["life"]
+        cluster = context.cluster
+        if (host not in cluster.up or cluster.lives(host) > self.affected.facts["life"]
         ):
             return FaultEffect(True, f"host {host} stopped serving")
-        counters = await context.cluster.counters()
+        counters = await cluster.counters()
         count = int(counters.get(host, {}).get("commits_hurt", 0)) - self._affected_before
         return FaultEffect(count > 0, f"{count} commits of host {host} were affected")
 

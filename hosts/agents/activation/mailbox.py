@@ -157,9 +157,8 @@ class Mailbox:
     def admission(self) -> Admission:
         """Return the admission of the line that delays this agent: the host's, or its own."""
         owner, gate = self._owner, self._owner.host.gate
-        if (
-            gate.is_saturated and not 0 < owner.cpu_s < PROBE_INTERVAL_S
-        ):  # short turns hardly wait for it
+        # Short turns hardly wait at the gate.
+        if gate.is_saturated and not 0 < owner.cpu_s < PROBE_INTERVAL_S:
             return gate.admission
         if self.backlog is None:
             self.backlog = Admission(f"agent {owner.name!r}", owner.host.mailboxes)

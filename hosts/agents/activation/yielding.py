@@ -119,9 +119,8 @@ class TurnGate:
             agent.at_gate -= 1
         self._is_round_empty = False
         # Virtual time always advances, so that new arrivals cannot starve a waiting agent.
-        self._virtual_time = min(
-            tag, max(self._virtual_time + cost / (len(self._waiting) + 1), tag - cost)
-        )
+        advanced = self._virtual_time + cost / (len(self._waiting) + 1)
+        self._virtual_time = min(tag, max(advanced, tag - cost))
 
     async def drive(self, agent: GatedAgent, turn: Turn, work: Coroutine[Any, Any, Any]) -> Any:
         """Measure a turn, and make its method pass the gate whenever it resumes.

@@ -80,7 +80,7 @@ class HealthMonitor:
     context: AgentContext
     live: Mapping[str, Activation]
     restarts: Restarts
-    state_copies: StateCopies
+    copies: StateCopies
 
     def __post_init__(self) -> None:
         self._now = self.context.group.clock.monotonic
@@ -230,14 +230,14 @@ class HealthMonitor:
         self, activation: Activation, seen: _MonitoredAgent, copies: bool, _: AgentHooks
     ) -> None:
         if seen.suspect:
-            seen.corrupt = await self.state_copies.check(activation)
+            seen.corrupt = await self.copies.check(activation)
         elif _has_check(activation):
-            seen.corrupt = await self.state_copies.ask(activation)
+            seen.corrupt = await self.copies.ask(activation)
         seen.suspect = False
         if seen.corrupt or not copies:
             return
         seen.backed_up_at = self._now()
-        await self.state_copies.take(activation)
+        await self.copies.take(activation)
         seen.backed_up_commits = activation.commits + 1  # including this turn
 
     def _on_checked(
@@ -265,7 +265,7 @@ class HealthMonitor:
             self._clean_up(activation)
         elif action.remedy in ("restart", "restore"):
             restores = action.remedy == "restore"
-            repair = partial(_restored, self.state_copies, action.text) if restores else None
+            repair = partial(_restored, self.copies, action.text) if restores else None
             self.restarts.restart(activation, f"{action.finding}: {action.text}", repair)
 
     def _clean_up(self, activation: Activation) -> None:
@@ -301,7 +301,7 @@ class HealthMonitor:
             "watched": len(self._seen),
             "loop_lag_s": round(max(self._lag_s, self._lag_before_s), 4),
             **{f"{name}_total": count for name, count in self._counts.items()},
-            **self.state_copies.statistics(),
+            **self.copies.statistics(),
         }
 
 
@@ -322,6 +322,6 @@ def _is_checked(activation: Activation) -> bool:
     return activation.cls.cls.backup_s is not None or _has_check(activation)
 
 
-async def _restored(state_copies: StateCopies, why: str, agent: AgentHooks) -> None:
+async def _restored(copies: StateCopies, why: str, agent: AgentHooks) -> None:
     activation: Any = agent._activation  # pyright: ignore[reportPrivateUsage]
-    await state_copies.restore(activation, why)
+    await copies.restore(activation, why)

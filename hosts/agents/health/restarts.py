@@ -96,8 +96,8 @@ def _is_permanent(error: QuorateError) -> bool:
 class Restarts:
     """Restarts the agents of one host.
 
-    `deactivate(activation)` ends an activation and reroutes its waiting messages. `vouch(name, epoch,
-    next_epoch)` keeps the agent's earlier messages valid.
+    `deactivate(activation)` ends an activation and reroutes its waiting messages.
+    `on_left(name, epoch, next_epoch)` keeps the agent's earlier messages valid.
     """
 
     context: AgentContext

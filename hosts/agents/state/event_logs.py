@@ -84,7 +84,7 @@ class AgentLogStorage(BaseLogStorage):
         self._reads = reads
         self.turns = turns
 
-    def has_all_keys(self) -> bool:
+    def is_whole(self) -> bool:
         return self._progress.is_home
 
     def acks_locally(self) -> bool:

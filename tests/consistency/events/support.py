@@ -43,7 +43,7 @@ class Port:
     async def wait_for_actor(self, timeout: float | None) -> None:
         pass
 
-    def has_all_keys(self) -> bool:
+    def is_whole(self) -> bool:
         return self.whole
 
     def acks_locally(self) -> bool:
