@@ -139,10 +139,8 @@ class LocalEventWriter:
 
     def _may_have_gap(self) -> bool:
         """Whether a lost disk may have held the only copy of an event, which hides later ones."""
-        return (
-            self._folders_lost != self._storage.group.folders_lost
-            and not self._storage.is_whole()
-        )
+        storage = self._storage
+        return self._folders_lost != storage.group.folders_lost and not storage.is_whole()
 
     async def _open(self, timeout: float | None) -> None:
         """Find this host's strand, or begin one."""

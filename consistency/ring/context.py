@@ -118,13 +118,7 @@ class RingContext:
 class _PeerSync:
     """Runs exchanges with one peer in sequence, grouping stores that need the same partitions."""
 
-    def __init__(
-        self,
-        context: RingContext,
-        peer: str,
-        parts: Parts,
-        done: OnSynced
-    ) -> None:
+    def __init__(self, context: RingContext, peer: str, parts: Parts, done: OnSynced) -> None:
         self._context, self._peer, self._parts, self._done = context, peer, parts, done
         self._handled: set[str] = set()
         self._others: dict[str, int] = {}

@@ -133,15 +133,13 @@ class Rebalancer:
 
     def depends_on(self, host: str) -> bool:
         """Return whether `host` is the only member that holds some shard of an existing store."""
-        context = self._context
-        # The last member cannot be removed.
-        if context.placement is None or len(context.members) < 2:
+        context, placement = self._context, self._context.placement
+        if placement is None or len(context.members) < 2:  # the last member cannot be removed
             return False
         return any(
-            [h for h in context.placement.former(partition, replicas) if h in context.members]
-            == [host]
+            [h for h in placement.former(partition, replicas) if h in context.members] == [host]
             for replicas in set(context.data.stores().values())
-            for partition in context.placement.held(host, replicas)
+            for partition in placement.held(host, replicas)
         )
 
     def rescan_fields(self) -> dict[str, Any]:

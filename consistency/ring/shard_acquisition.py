@@ -162,14 +162,13 @@ class ShardAcquisition:
     def work(self) -> None:
         """Do whatever is possible now. Called at every tick and after every event."""
         context, placement = self._context, self._context.placement
-        if (not context.running or placement is None or placement.ring.epoch != self._epoch
-        ):
+        if not context.running or placement is None or placement.ring.epoch != self._epoch:
             return
         if not context.numbers_of_replicas() <= self._numbers:
             self._add_replica_counts(placement)
         if self._pending or self.absent:
             self._ask_again()
-        self.absent.work(context.placement)
+        self.absent.work(placement)
         if self._pending:
             self._sync()
         if self._finished():

@@ -228,8 +228,7 @@ class Publisher:
         store_options.refuse_local_options(core.what(row.topic), request)
         first = await self._here(row, request)
         is_placed = partial(self._unsequenced.is_placed, row)
-        if not await plane.notification.until(is_placed, request.until
-        ):
+        if not await plane.notification.until(is_placed, request.until):
             raise OutcomeUnknown(
                 f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "
                 "level and had not reached a majority by the deadline; retry with the same ID"

@@ -283,11 +283,10 @@ class Topics:
         await self.background.wait_stopped()
 
     def statistics(self) -> dict[str, Any]:
+        strands = self.unsequenced.strands.values()
         return {
             "publishes_total": self.publisher.total,
-            "without_position": sum(
-                one.end - one.placed for one in self.unsequenced.strands.values()
-            ),
+            "without_position": sum(strand.end - strand.placed for strand in strands),
             "in_order": sum(len(log.entries) for log in self.logs.open.values()),
             "events_dropped_total": self.events.dropped,
         }

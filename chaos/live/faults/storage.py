@@ -44,8 +44,7 @@ class InProcessFault(Fault):
     async def shown(self, context: FaultContext) -> FaultEffect:
         [host] = self.affected.hosts
         cluster = context.cluster
-        if (host not in cluster.up or cluster.lives(host) > self.affected.facts["life"]
-        ):
+        if host not in cluster.up or cluster.lives(host) > self.affected.facts["life"]:
             return FaultEffect(True, f"host {host} stopped serving")
         counters = await cluster.counters()
         count = int(counters.get(host, {}).get("commits_hurt", 0)) - self._affected_before
