@@ -301,7 +301,7 @@ class ReplicaComponents:
         """Tell the peers that this host cannot read an update."""
         if self._timer is not NO_TIMER:
             for peer in self.key_owners.others():
-                self.send(peer, message("ack", v={}, quarantine=[store, key, text]), False)
+                self.send(peer, message("ack", v={}, unread=[store, key, text]), False)
 
     def _own_durable(self) -> Vector:
         applied = self.progress.applied
