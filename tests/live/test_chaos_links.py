@@ -135,7 +135,7 @@ async def test_faults_from_inside_show_and_heal(
         await cluster.order(host, "load", rate=20, clients=2)
     await asyncio.sleep(0.5)
     plan = plan_of(name)
-    await Nemesis(cluster, plan, Random(2), events.append, pace=SHORT).run(6.0)
+    await Nemesis(cluster, plan, Random(2), events.append, timing=SHORT).run(6.0)
     assert reasons_against(plan, events) == []
     await cluster.ready(300)
     counters = await cluster.counters()
