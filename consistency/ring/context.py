@@ -18,6 +18,8 @@ REPLICAS_DEFAULT = 3
 """The replica count for the first request, which is sent even if no store is known."""
 Parts = Callable[[int], frozenset[int]]
 """From a number of replicas to the partitions to compare."""
+OnSynced = Callable[[bool, list[Report]], None]
+"""Receives whether the comparison was complete, and the reports of its exchanges."""
 
 
 class RebalancerHooks:
@@ -105,7 +107,7 @@ class RingContext:
         now = self.clock.monotonic()
         return now - self.down_since.setdefault(host, now) >= self.config.dead_after_s
 
-    def sync(self, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]) -> None:
+    def sync(self, peer: str, parts: Parts, done: OnSynced) -> None:
         """Compare all stores with `peer`, and then call `done(complete, reports)`.
 
         `parts` maps each store's replica count to the partitions to compare.
@@ -116,24 +118,21 @@ class RingContext:
 class _PeerSync:
     """Runs exchanges with one peer in sequence, grouping stores that need the same partitions."""
 
-    def __init__(
-        self, site: RingContext, peer: str, parts: Parts, done: Callable[[bool, list[Report]], None]
-    ) -> None:
-        self._site, self._peer, self._parts, self._done = site, peer, parts, done
+    def __init__(self, context: RingContext, peer: str, parts: Parts, done: OnSynced) -> None:
+        self._context, self._peer, self._parts, self._done = context, peer, parts, done
         self._handled: set[str] = set()
         self._others: dict[str, int] = {}
         self._reports: list[Report] = []
 
     def go(self) -> None:
-        groups = self._groups()
-        if groups:
+        if groups := self._groups():
             self._next(groups)
         else:
             self._done(True, self._reports)
 
     def _groups(self) -> list[tuple[frozenset[int], Sequence[str]]]:
         """What is still to be compared."""
-        known = self._others | dict(self._site.data.stores())
+        known = self._others | dict(self._context.data.stores())
         names = known.keys() - self._handled
         groups: dict[frozenset[int], list[str]] = {}
         if not self._handled and not self._reports:
@@ -151,13 +150,13 @@ class _PeerSync:
         (parts, stores), *rest = groups
 
         def ended(report: Report) -> None:
-            self._site.on_report(report)
+            self._context.on_report(report)
             self._reports.append(report)
             self._others.update(report.others)
-            if report.complete and self._site.running:
+            if report.complete and self._context.running:
                 self._next(rest)
             else:
                 self._done(False, self._reports)
 
-        if not self._site.exchange.start(self._peer, stores, parts, ended):
+        if not self._context.exchange.start(self._peer, stores, parts, ended):
             self._done(False, self._reports)

@@ -332,7 +332,7 @@ class Members(PublicApi):
             if moved_to is not None:
                 await self.announce(moved_to)
             moved, self._moved = self._moved, {}
-            for peer, address in {**runtime.book.found(), **moved}.items():
+            for peer, address in {**runtime.peer_book.found(), **moved}.items():
                 with self._group.error_log.attempt(f"the update of the address of host {peer}"):
                     await self.readdress(peer, address, timeout=ANNOUNCE_TIMEOUT_S)
             await asyncio.sleep(CHECK_S)

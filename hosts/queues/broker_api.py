@@ -7,11 +7,11 @@ from asyncio import get_running_loop
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from quorate.hosts.model.value_validation import encoded
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.handler_runner import Limits, ReportingStage, Verdict
 from quorate.hosts.queues.job import Job
 from quorate.hosts.queues.queue import Queue
+from quorate.hosts.user_code.value_validation import encoded
 
 Handler = Callable[[Job[Any]], Awaitable[Verdict]]
 UNTIL_REPORTED_S: Final = 365 * 86400.0
@@ -25,7 +25,7 @@ async def hold_jobs(queue: Queue[Any], fn: Handler, slots: int, ttl: float, cap:
 
 async def finish_taken(queue: Queue[Any], id_: str, token: int) -> None:
     """Finish a job on behalf of its holder. Raises `JobLost` if it was deleted or taken again."""
-    job = Job[Any](queue._home, {"id": id_, "data": b""}).taken_with(token)
+    job = Job[Any](queue._ref, {"id": id_, "data": b""}).taken_with(token)
     # `Job.done` would refuse an expired take, which the holder's own report could still finish.
     await job._settle("finish", encoded(None, "the result"), {})
 

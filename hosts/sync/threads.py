@@ -24,7 +24,7 @@ from typing import Any, Final, TypeVar
 
 from quorate.core.group.loop_guard import complete
 from quorate.core.platform import thread_exists
-from quorate.hosts.model.call_user_code import use_executor
+from quorate.hosts.user_code.call_user_code import use_executor
 
 T = TypeVar("T")
 Serve = Callable[[asyncio.AbstractEventLoop], None]
@@ -192,7 +192,7 @@ def _in_os_thread(call: Callable[[], T]) -> Future[T]:
     return work
 
 
-@atexit.register  # before `roots.stop_all`, and therefore called after it
+@atexit.register  # before `client_and_host.stop_all`, and therefore called after it
 def _wait_for_leaving_threads() -> None:
     """greenlet crashes if it cleans up after a thread while the process exits."""
     until = time.monotonic() + LEAVE_S

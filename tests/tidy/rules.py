@@ -28,6 +28,7 @@ ADAPTERS = "hosts/adapters"
 RANKS = {
     **dict.fromkeys(("core/errors", "core/forks", "core/version"), 0),
     "core/aliases": -1,
+    "hosts/user_code": 4.2,
     "hosts/model": 4.5,
     "hosts/topics": 14.7,  # its consumer groups stop as the workers of queues do
     "hosts/queues": 14.5,  # it uses runs, and the API of agents hands it out
@@ -158,6 +159,8 @@ SHELLS: dict[str, str] = {
     "core/clock.py": "the one place that reads the clocks and seeds a generator",
     "core/platform.py": "what differs between operating systems",
     "core/tasks.py": "futures that outlive a cancelled caller",
+    "core/time_slicing.py": "yields to the event loop",
+    "core/group/batching.py": _CALLERS,
     "core/group/task_set.py": "creates and cancels background tasks",
     "core/group/command_versions.py": "waits for the switch that an operator has asked for",
     "core/forks.py": "descriptors, and the epoll of the loop",
@@ -448,7 +451,7 @@ def self_keeps_its_type(source: Source) -> list[Finding]:
 
 TASK_CREATORS = (
     *("core/tasks.py", "hosts/agents/runs/replay/", "hosts/agents/runs/executor.py"),
-    *("hosts/model/call_user_code.py", "hosts/testing/"),
+    *("hosts/user_code/call_user_code.py", "hosts/testing/"),
     "hosts/adapters/celery/",  # it has a loop of its own
 )
 """Code that is written for eager tasks too."""

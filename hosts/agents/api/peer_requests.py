@@ -28,8 +28,8 @@ from quorate.core.pagination import PageBudget
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
-from quorate.hosts.model.failures import as_agent_error
 from quorate.hosts.model.lifecycle import Status
+from quorate.hosts.user_code.failures import as_agent_error
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -63,8 +63,8 @@ class AgentRpc:
 
     context: AgentContext
     parts: AgentParts
-    supervisor: HealthMonitor
-    goals: LatencyTargets
+    health_monitor: HealthMonitor
+    latency_targets: LatencyTargets
     drainer: Drain
     is_moving: Callable[[str], bool]
     check_hosts: Callable[[], None]
@@ -121,9 +121,9 @@ class AgentRpc:
         shown: dict[str, Any]
         if activation is not None:
             shown = activation.describe()
-            shown["health"] = self.supervisor.of(activation)
-            if goals := self.goals.of(activation.cls):
-                shown["goals"] = goals
+            shown["health"] = self.health_monitor.of(activation)
+            if latency_targets := self.latency_targets.of(activation.cls):
+                shown["goals"] = latency_targets
             shown["queued"] = [
                 {
                     "method": m.method,
@@ -143,7 +143,7 @@ class AgentRpc:
                 status = record.status
             shown = {"name": name, "status": status, "epoch": record.epoch, "life": record.life}
             shown |= {"kind": record.kind, "mailbox": 0, "queued": []}
-        if failure := self.supervisor.last_failure(name, shown["life"]):
+        if failure := self.health_monitor.last_failure(name, shown["life"]):
             shown["last_failure"] = failure
         shown["host"] = self._host_id
         return shown

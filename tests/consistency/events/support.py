@@ -46,10 +46,10 @@ class Port:
     def is_whole(self) -> bool:
         return self.whole
 
-    def is_plain(self) -> bool:
+    def acks_locally(self) -> bool:
         return self.plain
 
-    async def cover(self, level: Any, session: Any, timeout: float | None) -> None:
+    async def wait_readable(self, level: Any, session: Any, timeout: float | None) -> None:
         await asyncio.sleep(0)
 
     def peek(self, key: str) -> Any:
