@@ -260,6 +260,7 @@ class StrongPlane:
                     # No compare will show whether the error came from a stale copy.
                     left = max(until - clock.monotonic(), 0)
                     stale, record, is_current = record, await self.read(store, key, left), True
+                    # Like a failed write, this raises if the store was deleted.
                     await self._check(store, (0, 0, results.failed("compare_failed")))
                     if record == stale:
                         raise

@@ -13,12 +13,13 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from quorate.core.errors import QuorateError
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
-from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S
+from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S, Verb
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS
 from quorate.core.tasks import resolve, start_task
 from quorate.hosts.queues.capacity import Capacity
@@ -47,7 +48,10 @@ class Process(Protocol):
     def send(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> Awaitable[list[View]]: ...
-    async def exchange(self, queue: str, reports: Sequence[Report], take: Take) -> list[View]: ...
+    async def exchange(
+        self, queue: str, reports: Sequence[Report], take: Take, *, on_full: Callable[[], None]
+    ) -> list[View]: ...
+    async def report(self, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]) -> None: ...
     def hand_back(
         self, queue: str, jobs: Sequence[Any], place: IsolationSlot | None = None
     ) -> object: ...
@@ -287,9 +291,10 @@ class JobFetcher:
         if (capacity := self._capacity) and count:
             capacity.requested += count
             capacity.blocked.pop(self.wake, None)
-        sent_at = self._loop.time()
+        sent_at, reports = self._loop.time(), [report for report, _ in sent]
+        on_full = partial(self._report_singly, reports, set())
         try:
-            jobs = await workers.exchange(self._queue, [report for report, _ in sent], take)
+            jobs = await workers.exchange(self._queue, reports, take, on_full=on_full)
         except BaseException:
             if reservation is not None:
                 reservation.leave()
@@ -302,6 +307,18 @@ class JobFetcher:
                 capacity.wake_next()
         self._is_listed = len(jobs) < count
         self._hand_out(jobs, reservation, sent_at)
+
+    def _report_singly(self, refused: list[Report], started: set[str]) -> None:
+        """Keep the jobs behind a refused request from expiring. Their later copies are ignored."""
+
+        async def send(id_: str, token: int, verb: Verb, payload: Any) -> None:
+            with suppress(QuorateError):
+                await self._workers.report(self._queue, id_, token, (verb, payload))
+
+        for report in (*refused, *(report for report, _ in self._unsent)):
+            if report[0] not in started:
+                started.add(report[0])
+                self._workers.spawn(send(*report))
 
     def _hand_out(self, jobs: list[View], reservation: IsolationSlot | None, since: float) -> None:
         """Hand out ordinary jobs first, so that a suspect sees them but not `reservation`."""

@@ -267,22 +267,29 @@ class Workers:
         return await (self.fetcher(queue, terms).next() if wait else self.take_now(queue, terms))
 
     async def exchange(
-        self, queue: str, reports: Sequence[Report], take: Take, *, insists: bool = False
+        self,
+        queue: str,
+        reports: Sequence[Report],
+        take: Take,
+        *,
+        insists: bool = False,
+        on_full: Callable[[], None] = lambda: None,
     ) -> list[View]:
         """Send reports and a take until the cluster answers, and return the jobs taken.
 
         After an error, the take only recovers what it may have taken, unless it `insists`.
+        `on_full` is called after each attempt that full disks have refused.
         """
 
         async def attempt() -> list[View]:
-            nonlocal take, reports
+            nonlocal take
             while True:
                 # Mark the take before it is sent: an error leaves open whether it got jobs.
                 sent, take = take, take._replace(mode=job_commands.REPEATED)
                 try:
                     jobs = await self.send(CALL_S, queue, reports, sent)
                 except StorageFull:
-                    reports = [(*row[:2], *self._after_refusal(row[2:])) for row in reports]
+                    on_full()
                     raise
                 if jobs or not insists or sent.mode != job_commands.REPEATED:
                     return jobs
@@ -326,10 +333,6 @@ class Workers:
             if jobs := await taking:
                 await self._release(queue, jobs, None)
 
-    def _after_refusal(self, verdict: tuple[Verb, Any]) -> tuple[Verb, Any]:
-        """Give up a result that finds no space at shutdown: an expiry would use an attempt."""
-        return ("release", 0) if verdict[0] == "finish" and not self.is_taking() else verdict
-
     async def report(self, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]) -> None:
         """Send a report until the cluster answers. Raises `JobLost` or `Stopped`."""
 
@@ -339,7 +342,8 @@ class Workers:
             try:
                 await self.source.settle(CALL_S, queue, id_, token, verdict)
             except StorageFull:
-                verdict = self._after_refusal(verdict)
+                if verdict[0] == "finish" and not self.is_taking():
+                    verdict = "release", 0  # an expiry after the shutdown would use an attempt
                 raise
 
         await with_retries(

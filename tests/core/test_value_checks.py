@@ -115,7 +115,7 @@ def test_the_levels_of_what_is_written_as_a_tag_count(leaf: Any, levels: int) ->
         ({Blind("a"): 1, Blind("a"): 2}, "not be decoded again"),
         (Unreadable("an old one"), "Unreadable, which is not supported"),
     ],
-    ids=lambda value: repr(value)[:40],
+    ids=lambda value: repr(value).partition(" at 0x")[0][:40],
 )
 def test_a_value_that_cannot_round_trip_is_refused_with_its_path(value: object, why: str) -> None:
     with pytest.raises(UsageError, match=why):
@@ -160,7 +160,7 @@ def test_the_same_moment_comes_back_with_its_offset_in_place_of_the_zone() -> No
         Decimal("1" * 1300),
         [NOON.replace(tzinfo=HALF_A_MINUTE)],
     ],
-    ids=lambda value: repr(value)[:40],
+    ids=lambda value: repr(value).partition(" at 0x")[0][:40],
 )
 def test_values_that_the_first_release_wrote_but_could_not_read_are_read(value: object) -> None:
     data = cbor2.dumps(value)  # as it did, after a look that let it through

@@ -1,6 +1,7 @@
 """At the reserve, new data is refused, and accepted work drains or waits."""
 
 import asyncio
+from itertools import count
 
 import pytest
 
@@ -222,7 +223,13 @@ async def test_small_results_cannot_use_up_the_reserve(cluster, beside):
     agent = host.agents.get(Sized, "result")
     run, cancelled = [await host.runs.start(agent.work("result", 3000, b"")) for _ in range(2)]
     await set_free(cluster, CRITICAL)
-    beside(growing.work(produce, concurrency=2, ttl=3))
+    delays_s = count()
+
+    async def staggered(size_bytes):
+        await pause(next(delays_s))
+        return await produce(size_bytes)
+
+    beside(growing.work(staggered, concurrency=3, ttl=3))
     beside(shrinking.work(slow))
     await drained
     await pause(30)
