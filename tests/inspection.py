@@ -2,10 +2,11 @@
 
 from prometheus_client.exposition import generate_latest
 
+from quorate.core.machine import lease_attachments
 from quorate.core.machine.agents.agent_rows import CHILD, LINK, WATCHED, WATCHER
 from quorate.core.machine.expiry import DEADLINE
 from quorate.core.machine.kv import HEADER, stored_key
-from quorate.core.machine.store import KV
+from quorate.core.machine.store import ATTACHED, KV
 from quorate.hosts.admin.metrics import _Collector, _host_families
 
 
@@ -33,7 +34,7 @@ def owned_by(machine, owner):
     owner_kind, _, owner_id = owner.partition(":")
     if owner_kind == "agent":
         return _related(machine, owner_id, CHILD)
-    return [name for kind, name in machine.lease_attached(int(owner_id)) if kind == "agent"]
+    return [name for kind, name in lease_attached(machine, int(owner_id)) if kind == "agent"]
 
 
 def links_of(machine, name):
@@ -53,3 +54,17 @@ def exposition(host, names=None):
     return generate_latest(
         _Collector(_host_families(host, {**host.statistics(), "admin": {}}, names, None))
     )
+
+
+def lease_attached(machine, lease):
+    """Return (kind, name) for the items of a lease. A key's name is `namespace NUL key`."""
+    kinds = {
+        lease_attachments.KEY: "key",
+        lease_attachments.LOCK: "lock",
+        lease_attachments.ELECTION: "election",
+        lease_attachments.NAME: "name",
+        lease_attachments.AGENT_OWNER: "agent",
+    }
+    start, end = map(lease_attachments.lease_key, (lease, lease + 1))
+    rows = machine._fx.scan(ATTACHED, start, end, limit=1000)
+    return [(kinds[row[8]], row[9:].decode()) for row, _ in rows]

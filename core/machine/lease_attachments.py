@@ -21,13 +21,6 @@ ELECTION: Final = 3
 NAME: Final = 4
 AGENT_OWNER: Final = 5
 """An agent that the lease owns."""
-_KINDS: Final = {
-    KEY: "key",
-    LOCK: "lock",
-    ELECTION: "election",
-    NAME: "name",
-    AGENT_OWNER: "agent",
-}
 
 _LEASE: Final = Struct(">QQQ")
 _ROW: Final = Struct(">QB")
@@ -99,11 +92,6 @@ class Attachments:
             self.detach(old_lease, kind, key)
         if lease:
             self.attach(lease, kind, key)
-
-    def attached(self, lease: int, limit: int) -> list[tuple[str, str]]:
-        """Return (kind, key) for the items attached to the lease."""
-        rows = self._fx.scan(ATTACHED, lease_key(lease), lease_key(lease + 1), limit=limit)
-        return [(_KINDS[row[8]], row[9:].decode()) for row, _ in rows]
 
     def take_all(self, lease: int) -> list[tuple[int, bytes]]:
         """Removes the lease and its rows; returns (kind, key) of each, in order."""

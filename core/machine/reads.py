@@ -186,13 +186,6 @@ class MachineReads(AgentReads):
         """Return the leases with an ID above `after`, in order."""
         return self._attachments.leases(after, limit)
 
-    def lease_attached(self, lease: int, limit: int = READ_RECORDS) -> list[tuple[str, str]]:
-        """Return (kind, name) for the items attached to the lease.
-
-        The kind is key, lock, election, name or agent. A key's name is `namespace NUL key`.
-        """
-        return self._attachments.attached(lease, limit)
-
     def lock(self, name: str) -> LockRecord | None:
         """Return the lock's holder and waiters, or None if it is free."""
         line = self._locks.get(name)

@@ -12,6 +12,7 @@ from typing import Any
 
 import quorate
 from quorate import Agent, Cluster, Host, If, Then, delete, put, version
+from tests.inspection import lease_attached
 
 LONG_S = 86_400.0
 YEAR_2065_S = 3_000_000_000.0
@@ -139,7 +140,7 @@ async def read(host: Host) -> Row:
         found[f"name {name.name}"] = repr(tuple(name)[1:6])
     leases = [lease for lease in machine.leases() if lease.ttl_ms == LONG_S * 1000]
     for lease in leases:  # the others are those of hosts, which end with them
-        attached = sorted(machine.lease_attached(lease.id))
+        attached = sorted(lease_attached(machine, lease.id))
         found[f"lease {lease.id}"] = repr((lease.generation, lease.attached, attached))
     for lock in machine.locks():
         found[f"lock {lock.name}"] = repr((lock.token, lock.lease, lock.owner))

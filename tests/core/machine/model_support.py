@@ -8,7 +8,7 @@ from quorate.core.machine.machine import Machine
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.model import Model
 from tests.core.machine.workload import KEYS, LEASES, LOCKS, NAMES, SPACES, random_command
-from tests.inspection import kv_count
+from tests.inspection import kv_count, lease_attached
 
 
 def assert_same_state(machine: Machine, model: Model) -> None:
@@ -33,7 +33,7 @@ def assert_same_state(machine: Machine, model: Model) -> None:
         row = machine.lease(lease)
         assert (row and [row.ttl_ms, row.generation]) == model.leases.get(lease)
         if row:
-            assert row.attached == len(machine.lease_attached(lease)) == attached(model, lease)
+            assert row.attached == len(lease_attached(machine, lease)) == attached(model, lease)
     assert machine.statistics()["locks"] == len([k for k, _ in model.queues if k == "lock"])
     assert machine.statistics()["leases"] == len(model.leases)
 

@@ -22,7 +22,7 @@ from tests.core.machine.agent_tools import (
     why,
 )
 from tests.core.machine.harness import MachineHarness
-from tests.inspection import owned_by
+from tests.inspection import lease_attached, owned_by
 
 
 def test_an_agent_ends_with_its_last_owner() -> None:
@@ -44,7 +44,7 @@ def test_an_agent_ends_with_the_lease_that_owns_it() -> None:
     start(harness, "session", f"lease:{BOB}")
     start(harness, "below", "agent:session")
     start(harness, "other")
-    assert harness.machine.lease_attached(BOB) == [("agent", "session")]
+    assert lease_attached(harness.machine, BOB) == [("agent", "session")]
     assert harness.do(c.lease_revoke(BOB))[1] == 1, "one thing hung on it"
     assert why(harness, "session") == f"stopped owner lease:{BOB} ended"
     assert why(harness, "below") == "stopped owner agent:session ended"
@@ -55,7 +55,7 @@ def test_an_ended_agent_is_attached_to_no_lease() -> None:
     harness = two_hosts()
     start(harness, "session", f"lease:{BOB}")
     harness.do(a.agent_stop("session"))
-    assert harness.machine.lease_attached(BOB) == []
+    assert lease_attached(harness.machine, BOB) == []
     start(harness, "session")
     harness.do(c.lease_revoke(BOB))
     assert lives(harness, "session"), "the new life has no owner"

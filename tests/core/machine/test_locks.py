@@ -18,6 +18,7 @@ from quorate.core.machine.results import (
     raise_for,
 )
 from tests.core.machine.harness import MachineHarness
+from tests.inspection import lease_attached
 
 ANN, BOB, CID = 101, 102, 103
 
@@ -70,9 +71,9 @@ def test_a_holder_and_waiter_on_one_lease_go_together() -> None:
     harness = world_with_leases()
     harness.run(c.lock_acquire("L", ANN, b"x"), c.lock_acquire("L", ANN, b"y"))
     harness.run(c.lock_acquire("L", BOB), c.lock_acquire("L", ANN, b"z"))
-    assert harness.machine.lease_attached(ANN) == [("lock", "L")]
+    assert lease_attached(harness.machine, ANN) == [("lock", "L")]
     harness.do(c.lock_release("L", ANN, b"x"))
-    assert harness.machine.lease_attached(ANN) == [("lock", "L")]
+    assert lease_attached(harness.machine, ANN) == [("lock", "L")]
     assert harness.do(c.lease_revoke(ANN)) == [9, 1]
     lock = harness.machine.lock("L")
     assert lock is not None and (lock.lease, lock.token, lock.waiters) == (BOB, 9, ())
