@@ -388,7 +388,7 @@ class KV:
 
         The update starts again if another writer changes the key first, so `fn` can be called
         several times. An exception from `fn` propagates to the caller. Calls of one process that
-        wait for the same key share one write, unless they have `request_id` or `retry`.
+        wait for the same key share one write. With `request_id` or `retry`, they write in turn.
 
         Args:
             key: The key to update.
@@ -414,7 +414,8 @@ class KV:
         if request_id is None and retry is None:
             done = await shared_updates.update(self._group, target, modify, timeout)
         else:
-            done = await change(self._group, target, modify, timeout, request_id, retry)
+            write = partial(change, self._group, target, modify, request_id=request_id, retry=retry)
+            done = await shared_updates.update_in_turn(self._group, target, write, timeout)
         return Receipt(*done[:3])
 
     @resends_refusals

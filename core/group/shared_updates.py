@@ -2,15 +2,18 @@
 
 A caller that finds no other writes by itself. Those that arrive meanwhile wait, and their functions
 are then applied in order by a task that belongs to no caller, so cancelling one affects no other.
+Calls with a request ID need a write of their own, so they take turns instead.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
 from copy import copy
 from functools import partial
 from typing import Final
+from weakref import WeakValueDictionary
 
 from quorate.core.errors import NotCommitted, OutcomeUnknown
 from quorate.core.group.large_values import is_large
@@ -23,6 +26,8 @@ ANSWER_SLACK_S: Final = 0.05
 
 Outcome = UpdateResult | BaseException | None
 """None tells a caller to write by itself."""
+Write = Callable[[float | None], Awaitable[UpdateResult]]
+_locks: Final = WeakValueDictionary[tuple[int, UpdateTarget], asyncio.Lock]()
 
 
 class _Waiter:
@@ -65,6 +70,23 @@ async def update(
         raise outcome
     left_s = timeout and max(0.0, waiter.until - group.clock.monotonic())
     return outcome or await change(group, target, modify, left_s)
+
+
+async def update_in_turn(
+    group: GroupTransport, target: UpdateTarget, write: Write, timeout: float | None
+) -> UpdateResult:
+    """Call `write(timeout)` after earlier such calls, which would make its compare fail."""
+    lock = _locks.setdefault((id(group), target), asyncio.Lock())
+    until = group.clock.monotonic() + group.seconds(timeout)
+    try:
+        async with asyncio.timeout(group.seconds(timeout)):
+            await lock.acquire()
+    except TimeoutError:
+        raise NotCommitted(f"change {target.key!r}: earlier updates used up the timeout") from None
+    try:
+        return await write(timeout and max(0.0, until - group.clock.monotonic()))
+    finally:
+        lock.release()
 
 
 async def _serve(group: GroupTransport, target: UpdateTarget) -> None:

@@ -273,3 +273,16 @@ async def test_an_update_fails_only_on_the_current_value(cluster, a, b, c):
         with pytest.raises(TypeError):
             await updater.update("missing", add_one)
         assert seen.pop() is None and not seen
+
+
+@scenario()
+async def test_a_burst_of_updates_with_request_ids_takes_turns(cluster, a, b, c):
+    await pause(1)
+    before = submitted(b)
+    calls = [append(b, number, request_id=str(number)) for number in range(100)]
+    with pytest.raises(quorate.NotCommitted, match="earlier updates"):
+        await append(b, "late", retry=3, timeout=0.01)
+    calls.pop(50).cancel()
+    await asyncio.gather(*calls)
+    assert await b.kv.get("k") == [number for number in range(100) if number != 50]
+    assert submitted(b) - before <= 105
