@@ -97,6 +97,7 @@ ROWS = {
     **rows(9, (ops.JOB_FINISH, "q", "j"), **CLIENT_CONTROL),
     **rows(10, commands.increment("k", 1, ns=NS), **CLIENT_DATA),
 }
+UNLESS_KEY = "; for a write of a key, add it to ops.KEY_WRITES instead"
 CLOSED_VERSION, CLOSED_COMMANDS = 9, 47
 """The last released command version, and how many commands it has."""
 CODES = {name: code for name, code in vars(ops).items() if type(code) is int and code > 0}
@@ -143,9 +144,10 @@ def gaps(row):
     if row.version > commands.COMMAND_VERSION:
         yield "increase COMMAND_VERSION in core/version.py"
     if adds_data(Mock(), command) != row.charged:
-        yield f"adds_data in hosts/datadir/data_growth.py must return {row.charged}"
+        yield f"adds_data in hosts/datadir/data_growth.py must return {row.charged}{UNLESS_KEY}"
     if (flow_of(command) is not None) != row.flow:
-        yield f"flow_of in core/group/admission.py must return {'a flow' if row.flow else None}"
+        flow = "a flow" if row.flow else None
+        yield f"flow_of in core/group/admission.py must return {flow}{UNLESS_KEY}"
     if not is_valid(command):
         yield "accept the example: CHECKS in core/machine/checks.py"
         return

@@ -111,6 +111,8 @@ def test_a_method_is_an_operation_or_has_a_reason() -> None:
         if not isinstance(inspect.getattr_static(cls, name), property)
     }
     declared = {"Host.request", *(one.python for one in OPERATIONS.values())}
+    missing = methods - declared - set(listed(NOT_OVER_HTTP))
+    assert not missing, f"declare an operation for {missing} in hosts/api/, or extend NOT_OVER_HTTP"
     assert sorted(methods - declared) == listed(NOT_OVER_HTTP)
 
 
