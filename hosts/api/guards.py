@@ -51,10 +51,9 @@ async def list_limits(call: Call, request: PageRequest) -> dict[str, Any]:
     """
     from quorate.core.group.guards import listing
 
-    found = listing.limits(
-        call.host.runtime.group.machine, request.after, call.host.runtime.group.time.now_ms()
-    )
-    return first_of("limits", found, request.limit)
+    group = call.host.runtime.group
+    limits = listing.limits(group.machine, request.after, group.time.now_ms())
+    return first_of("limits", limits, request.limit)
 
 
 class CircuitBreaker(Struct):
@@ -86,10 +85,9 @@ async def list_breakers(call: Call, request: PageRequest) -> dict[str, Any]:
     """
     from quorate.core.group.guards import listing
 
-    found = listing.breakers(
-        call.host.runtime.group.machine, request.after, call.host.runtime.group.time.now_ms()
-    )
-    return first_of("breakers", found, request.limit)
+    group = call.host.runtime.group
+    breakers = listing.breakers(group.machine, request.after, group.time.now_ms())
+    return first_of("breakers", breakers, request.limit)
 
 
 class OneGuard(Struct):
