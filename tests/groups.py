@@ -10,7 +10,7 @@ from functools import cache
 from tests import cpu_times, slow_tests
 
 GROUPS = {"timed", "sockets", "processes"}
-QUICK_S_MAX = 0.3
+QUICK_S_MAX = 0.2
 CPU_TIMES_S = cpu_times.read()
 
 
