@@ -66,7 +66,7 @@ async def main(warm_up_s: float) -> None:
         for task in ended:
             task.result()
         page = await browser.new_page()
-        await page.set_viewport_size({"width": 1200, "height": 903})
+        await page.set_viewport_size({"width": 1200, "height": 888})
         await page.goto(f"http://{cluster.hosts['a'].admin_address}/")
         await page.wait_for_selector("#charts figure")
         await asyncio.sleep(5)  # the CPU load is measured between two refreshes
