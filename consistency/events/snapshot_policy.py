@@ -47,8 +47,8 @@ def fold_id(
 
     A fold that captures values and has no `name` gets None, because its code does not identify it.
     """
-    acks_locally = type(fold) is FunctionType and not fold.__closure__
-    if not name and (not acks_locally or fold.__defaults__ or fold.__kwdefaults__):
+    is_plain = type(fold) is FunctionType and not fold.__closure__
+    if not name and (not is_plain or fold.__defaults__ or fold.__kwdefaults__):
         return None
     own = name or f"{fold.__module__}:{fold.__qualname__}"
     # The salt hides snapshots from releases up to 0.2.0, which cannot read a naive datetime.

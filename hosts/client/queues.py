@@ -63,7 +63,7 @@ class RemoteJobs:
         self.workers = Workers(transport, self, suspects)
         self._announcing: asyncio.Task[None] | None = None
         self._is_outdated = asyncio.Event()
-        self.workers.consumers.on_change = self._on_roster_changed
+        self.workers.consumers.on_change = self._on_consumers_changed
         for name in ("retry", "cancel"):
             setattr(self, name, partial(link.change, f"jobs.{name}"))
         for name in ("page", "describe"):
@@ -73,9 +73,9 @@ class RemoteJobs:
     def on_connected(self) -> None:
         self.workers.on_connected()
         if self._announcing is not None:
-            self._on_roster_changed()
+            self._on_consumers_changed()
 
-    def _on_roster_changed(self) -> None:
+    def _on_consumers_changed(self) -> None:
         self._is_outdated.set()
         if self._announcing is None and not (self._link.closed or self._link.forked):
             with suppress(UsageError):  # the caller gets this error from its own call

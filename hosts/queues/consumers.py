@@ -1,6 +1,6 @@
 """Records which queues one process takes jobs from, for the dashboard and the health check.
 
-A roster is kept in memory, and never affects who gets a job.
+A registry is kept in memory, and never affects who gets a job.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ Kind = Literal["work", "take", "poll"]
 KEPT_S: Final[dict[Kind, float]] = {"take": 60.0, "poll": 600.0}
 """How long a process still counts as a consumer after it last asked for a job."""
 CONSUMERS_MAX: Final = 2000
-"""The number of stages that a roster reports."""
+"""The number of stages that a registry reports."""
 
 _Stage = tuple[str, int]
 

@@ -135,11 +135,11 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         return size_of(self._data)
 
     def __await__(self) -> Generator[Any, None, Any]:
-        home = self._ref
-        view = yield from home.jobs.ended(home.name, self.id).__await__()
+        ref = self._ref
+        view = yield from ref.jobs.ended(ref.name, self.id).__await__()
         if view["status"] == "done" and is_reference(view["data"]):
-            ended = partial(home.jobs.ended, home.name, self.id)
-            view = yield from home.current(ended, home.wait_for_value).__await__()
+            ended = partial(ref.jobs.ended, ref.name, self.id)
+            view = yield from ref.current(ended, ref.wait_for_value).__await__()
         self.errors = list(view["errors"])
         self.attempts = view.get("failures", len(self.errors))
         if view["status"] == "failed":
@@ -152,16 +152,14 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         return self
 
     async def _settle(self, verb: Verb, payload: Any, change: WriteKeywords) -> None:
-        home = self._ref
+        ref = self._ref
         if not self._taken:
             raise UsageError(f"job {self.id!r} was not taken here: use queue.take(), or cancel()")
-        await home.transport.once.again(
-            lambda left_s: home.jobs.settle(
-                left_s, home.name, self.id, self.token, (verb, payload)
-            ),
+        await ref.transport.once.again(
+            lambda left_s: ref.jobs.settle(left_s, ref.name, self.id, self.token, (verb, payload)),
             **change,
         )
-        home.jobs.workers.on_settled(home.name, self.id, self.token, verb)
+        ref.jobs.workers.on_settled(ref.name, self.id, self.token, verb)
 
     async def done(self, result: Any = None, **change: Unpack[WriteKeywords]) -> None:
         """Complete the job.
@@ -241,9 +239,9 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        home, once = self._ref, self._ref.transport.once
+        ref, once = self._ref, self._ref.transport.once
         named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
-        await once.again(lambda s: home.jobs.retry(s, home.name, self.id, named or ""), **change)
+        await once.again(lambda s: ref.jobs.retry(s, ref.name, self.id, named or ""), **change)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         """Delete the job, unless it is done. The result of a worker that has the job is rejected.
@@ -255,8 +253,8 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        home = self._ref
-        await home.transport.once.again(lambda s: home.jobs.cancel(s, home.name, self.id), **change)
+        ref = self._ref
+        await ref.transport.once.again(lambda s: ref.jobs.cancel(s, ref.name, self.id), **change)
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._ref.name!r}>"

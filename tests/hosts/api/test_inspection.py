@@ -69,7 +69,7 @@ async def test_consumers_that_poll_or_announce_nothing_count_as_workers(monkeypa
             await has_workers(a, "cron", ("a", "poll", None))
         await a.request("queues.take", name="http", wait=False)
 
-        monkeypatch.setattr(RemoteJobs, "_on_roster_changed", lambda _: None)
+        monkeypatch.setattr(RemoteJobs, "_on_consumers_changed", lambda _: None)
         with monkeypatch.context() as patch:
             patch.setattr(frames, "CLIENT_HEADER", "Unknown")
             earlier = connect(a)
