@@ -162,7 +162,7 @@ class MigrationSource:
         """
         task = self._spawn(work)
         done, _ = await asyncio.wait([task], timeout=max(0.0, until - self._now()))
-        if not done:
+        if not done or task.cancelled():  # a stopping host must not cancel the caller
             raise OutcomeUnknown(f"agent {name!r}: the outcome of the move is not known yet")
         return task.result()
 

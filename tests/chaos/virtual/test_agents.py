@@ -15,6 +15,10 @@ def run(seed: int) -> Report:
     return Run(draw(seed, ("agents",)), [AgentsSubject]).run()
 
 
+def test_a_host_that_stops_during_a_move_does_not_cancel_the_caller() -> None:
+    assert run(125).findings == []
+
+
 def test_every_seed_holds() -> None:
     reports = [run(seed) for seed in range(SEEDS)]
     wrong = {report.seed: report.findings[:2] for report in reports if report.verdict != "held"}
