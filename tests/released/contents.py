@@ -12,7 +12,6 @@ from typing import Any
 
 import quorate
 from quorate import Agent, Cluster, Host, If, Then, delete, put, version
-from tests.inspection import lease_attached
 
 LONG_S = 86_400.0
 YEAR_2065_S = 3_000_000_000.0
@@ -140,7 +139,7 @@ async def read(host: Host) -> Row:
         found[f"name {name.name}"] = repr(tuple(name)[1:6])
     leases = [lease for lease in machine.leases() if lease.ttl_ms == LONG_S * 1000]
     for lease in leases:  # the others are those of hosts, which end with them
-        attached = sorted(lease_attached(machine, lease.id))
+        attached = sorted(_attached(machine, lease.id))
         found[f"lease {lease.id}"] = repr((lease.generation, lease.attached, attached))
     for lock in machine.locks():
         found[f"lock {lock.name}"] = repr((lock.token, lock.lease, lock.owner))
@@ -171,3 +170,11 @@ async def _read_store(store: quorate.Store) -> Row:
             found[f"{store.name} event {level} {event.position}"] = repr(tuple(event)[3:11])
     found[f"{store.name} strong"] = repr(await store.get("strong", level="linearizable"))
     return found
+
+
+def _attached(machine: Any, lease: int) -> list[tuple[str, str]]:
+    if hasattr(machine, "lease_attached"):  # an earlier release, which cannot import our tests
+        return machine.lease_attached(lease)
+    from tests.inspection import lease_attached
+
+    return lease_attached(machine, lease)
