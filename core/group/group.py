@@ -131,7 +131,7 @@ class Group:
         self.space = self.submitter.proposer.space
         self.versions = CommandVersions(self)
         self.once = HostIdempotentProposer(self, self.versions)
-        self.waiting_updates: dict[Any, list[Any]] = {}
+        self.waiting_updates: dict[Any, Any] = {}
         """The calls that wait for each key: see `shared_updates.py`."""
         self.large = HostLargeValues(self)
         self.reads = Reads(

@@ -411,11 +411,7 @@ class KV:
         """
         target = self._target(key, ttl)
         modify = partial(modified, fn, default, typed.check_type(type), key)
-        if request_id is None and retry is None:
-            done = await shared_updates.update(self._group, target, modify, timeout)
-        else:
-            write = partial(change, self._group, target, modify, request_id=request_id, retry=retry)
-            done = await shared_updates.update_in_turn(self._group, target, write, timeout)
+        done = await shared_updates.update(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
 
     @resends_refusals

@@ -49,7 +49,7 @@ class GroupTransport(Protocol):
     own_loop: LoopGuard
     error_log: PersistentErrors
     failures: FailureLog
-    waiting_updates: dict[Any, list[Any]]
+    waiting_updates: dict[Any, Any]
 
     @property
     def once(self) -> IdempotentProposer: ...

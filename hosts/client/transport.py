@@ -50,7 +50,7 @@ class RemoteTransport:
         self.error_log = PersistentErrors(self.clock.monotonic, lambda: True)
         self.error_log.report = partial(log.warning, "%s")
         self.failures = FailureLog(self.scheduler)
-        self.waiting_updates: dict[Any, list[Any]] = {}
+        self.waiting_updates: dict[Any, Any] = {}
         self.large = LargeValueTransfer(self)
         self._has_time_in = -1
         """The value of `group_changes` when a host last confirmed that there is cluster time."""

@@ -280,9 +280,51 @@ async def test_a_burst_of_updates_with_request_ids_takes_turns(cluster, a, b, c)
     await pause(1)
     before = submitted(b)
     calls = [append(b, number, request_id=str(number)) for number in range(100)]
-    with pytest.raises(quorate.NotCommitted, match="earlier updates"):
+    with pytest.raises(quorate.NotCommitted, match="before the deadline"):
         await append(b, "late", retry=3, timeout=0.01)
     calls.pop(50).cancel()
     await asyncio.gather(*calls)
     assert await b.kv.get("k") == [number for number in range(100) if number != 50]
     assert submitted(b) - before <= 105
+
+
+def slow_down_disks(cluster):
+    for machine in cluster.world.machines.values():
+        machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.05
+
+
+@scenario()
+async def test_a_burst_with_retries_may_outlast_the_default_timeout(cluster, a, b, c):
+    await pause(1)
+    slow_down_disks(cluster)
+    began = cluster.world.now
+    calls = [append(b, number, retry=3) for number in range(500)]
+    await append(b, -1, timeout=1)  # does not wait for the whole burst
+    await asyncio.gather(*calls)
+    assert cluster.world.now - began > 2 * b.runtime.group.seconds(None)
+    assert sorted(await b.kv.get("k")) == list(range(-1, 500))
+
+
+@scenario()
+async def test_bursts_with_retries_on_all_hosts_are_not_refused(cluster, a, b, c):
+    await pause(1)
+    slow_down_disks(cluster)
+    await asyncio.gather(*(append(host, n, retry=3) for n, host in enumerate([a, b, c] * 300)))
+    assert sorted(await b.kv.get("k")) == list(range(900))
+
+
+@scenario()
+async def test_a_queue_that_does_not_advance_times_out(cluster, a, b, c):
+    await pause(1)
+    cut_off(cluster, b)
+    began = cluster.world.now
+    errors = await outcomes(*(append(b, number, retry=3) for number in range(50)))
+    assert all(isinstance(error, quorate.Unavailable) for error in errors)
+    assert cluster.world.now - began < 1.1 * b.runtime.group.seconds(None)
+    await pause(0.1)
+    assert not b.runtime.group.waiting_updates
+
+
+def test_a_queue_that_never_pauses_starves_other_hosts():
+    with patch.object(shared_updates, "PAUSE_WRITES", 0), pytest.raises(quorate.NotCommitted):
+        test_bursts_with_retries_on_all_hosts_are_not_refused()
