@@ -7,9 +7,10 @@ allow stale reads. Values are opaque bytes here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
+from quorate.consistency.store.catalog import Catalog
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
@@ -40,7 +41,6 @@ def raise_refusal(store: str, key: str, answer: Any) -> NoReturn:
 
 Change = Callable[[bytes | None], bytes | None]
 """Maps the current value (None if missing) to the new value (None to delete)."""
-WriteCheck = Callable[[str, Applied], Awaitable[None]]
 
 
 class StrongRecord(NamedTuple):
@@ -70,12 +70,12 @@ class StrongPlane:
     """The strong records of all stores, as one host sees them.
 
     `new_stamp(floor)` reads the host's hybrid logical clock. Calls end within `timeout_s` seconds,
-    and raise `Unavailable` if the group cannot complete them. `check(store, applied)` raises
-    `NotFound` if a write was ordered after the deletion of its store.
+    and raise `Unavailable` if the group cannot complete them. A write raises `NotFound` if it was
+    ordered after the deletion of its store.
     """
 
-    def __init__(self, group: Group, new_stamp: Callable[[int], int], check: WriteCheck) -> None:
-        self._check = check
+    def __init__(self, group: Group, new_stamp: Callable[[int], int], catalog: Catalog) -> None:
+        self._catalog = catalog
         self._group = group
         self._new_stamp = new_stamp
         self._populated: set[str] = set()
@@ -260,8 +260,7 @@ class StrongPlane:
                     # No compare will show whether the error came from a stale copy.
                     left = max(until - clock.monotonic(), 0)
                     stale, record, is_current = record, await self.read(store, key, left), True
-                    # Like a failed write, this raises if the store was deleted.
-                    await self._check(store, (0, 0, results.failed("compare_failed")))
+                    self._catalog.refuse_deleted(store)
                     if record == stale:
                         raise
                     continue
@@ -309,7 +308,7 @@ class StrongPlane:
             )
         else:
             applied = await self._group.propose(command, size_bytes, timeout_s)
-        await self._check(store, applied)
+        await self._catalog.check_write(store, applied)
         return applied
 
     async def _pause(self, tries: int, left_s: float) -> None:

@@ -85,7 +85,7 @@ class StoreContext(ReplicaHooks):
         loop = group.own_loop
         kv = KV(group, NAMESPACE)
         self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))
-        self.strong = StrongPlane(group, self._new_stamp, self.catalog.check_write)
+        self.strong = StrongPlane(group, self._new_stamp, self.catalog)
         self.shadowed = ShadowedValues(self)
         self.backlog = StoreBacklog()
         # Each wait follows an update, for which the writer has checked the caller's loop.
