@@ -6,11 +6,9 @@ the host ID, so `check_hostname` is deliberately off.
 
 from __future__ import annotations
 
-import datetime as dt
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
 from quorate.core.errors import ConfigError
@@ -108,35 +106,3 @@ def certified_ids(ssl_object: Any) -> frozenset[str]:
         parts = [pair for part in certificate.get("subject", ()) for pair in part]
         names = [value for key, value in parts if key == "commonName"]
     return frozenset(names)
-
-
-def dev_certificates(
-    folder: Path,
-    host_ids: Iterable[str],
-    *,
-    days: float = 30,
-    starts_days_ago: float = 1,
-) -> dict[str, MutualTls]:
-    """A fresh authority and one certificate per host id, for tests and development only.
-
-    Needs the extra `tls` (cryptography). Keys are written unencrypted, readable by the owner only.
-    """
-    from quorate.core.wire.ca import Authority, pem_of
-
-    folder.mkdir(parents=True, exist_ok=True)
-    start = dt.datetime.now(dt.UTC) - dt.timedelta(days=starts_days_ago)
-    validity = (start, start + dt.timedelta(days=days))
-
-    def write(path: Path, data: bytes) -> Path:
-        path.touch(mode=0o600)
-        path.write_bytes(data)
-        return path
-
-    authority = Authority.new("quorate development", validity)
-    ca_path = write(folder / "ca.pem", pem_of(authority.certificate))
-    result: dict[str, MutualTls] = {}
-    for host_id in host_ids:
-        cert, key = map(pem_of, authority.issue(host_id, ["127.0.0.1"], validity))
-        cert_path = write(folder / f"{host_id}.pem", cert)
-        result[host_id] = MutualTls(cert_path, write(folder / f"{host_id}.key", key), ca_path)
-    return result

@@ -16,10 +16,10 @@ from kombu.common import Broadcast
 import quorate.celery
 import quorate.sync
 from quorate.core.machine.jobs.job_rows import DECLINES_MAX
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.adapters.celery.consumers import finish_early
 from quorate.hosts.client.key_watch import KeyWatch
 from quorate.hosts.client.subscriptions import RemoteStream
+from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import TOKEN
 
 pytestmark = pytest.mark.processes

@@ -17,7 +17,7 @@ import pytest
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.auth import MutualTls
 from quorate.core.wire.port_allocator import free_addresses
-from quorate.core.wire.tls import dev_certificates
+from tests.certificates import dev_certificates
 from tests.live.processes import (
     SECRET,
     START_S,

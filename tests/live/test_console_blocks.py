@@ -20,7 +20,7 @@ from aiohttp.test_utils import TestServer
 
 import quorate
 from quorate.core.wire.port_allocator import free_addresses, free_ports
-from quorate.core.wire.tls import dev_certificates
+from tests.certificates import dev_certificates
 from tests.hosts.cli.support import Shell
 from tests.hosts.client.cluster_support import hosts, scenario
 from tests.readme.pages import PAGES, blocks, page_id

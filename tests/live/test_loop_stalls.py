@@ -22,8 +22,8 @@ from quorate.chaos.live.cluster.links import Condition, ProxyLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses, free_ports
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.stalls.heartbeat_process import HeartbeatProcess
+from tests.certificates import dev_certificates
 from tests.chaos_server import toxiproxy_binary
 
 __all__ = ["toxiproxy_binary"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.core.wire.tls import dev_certificates
+from tests.certificates import dev_certificates
 from tests.readme.pages import PAGES, commands, page_id
 from tests.readme.terminal import Terminal
 from tests.tidy.source import ROOT

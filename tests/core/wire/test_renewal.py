@@ -11,8 +11,8 @@ from cryptography import x509
 
 from quorate.core.wire import MutualTls
 from quorate.core.wire.certificates import DAY_S, Certificates
-from quorate.core.wire.tls import dev_certificates
 from quorate.core.wire.x509 import certificates
+from tests.certificates import dev_certificates
 from tests.core.wire.hosts import cluster, connected, make, run, until
 
 pytestmark = pytest.mark.sockets

@@ -11,7 +11,8 @@ import pytest
 
 from quorate.core.errors import ConfigError
 from quorate.core.wire import Lane, MutualTls, NoAuth, WireLimits
-from quorate.core.wire.tls import client_context, dev_certificates, server_context
+from quorate.core.wire.tls import client_context, server_context
+from tests.certificates import dev_certificates
 from tests.core.wire.hosts import TestMesh, cluster, make, run, until
 
 pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]

@@ -10,11 +10,11 @@ import pytest
 
 from quorate.core.errors import ConfigError, NotLeader
 from quorate.core.wire.auth import MutualTls
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.host import Host
 from quorate.hosts.membership.client_redirect import ADMIN_NAMESPACE
 from quorate.hosts.settings.config import TlsFiles
+from tests.certificates import dev_certificates
 from tests.hosts.admin.real_hosts import (
     admin_log,
     announce,

@@ -10,8 +10,8 @@ import pytest
 
 import quorate
 import quorate.sync
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.client import auth_failures
+from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, served, until
 
 pytestmark = pytest.mark.processes

@@ -13,12 +13,12 @@ import pytest
 import quorate
 from quorate.core.codec import Malformed
 from quorate.core.machine import commands
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client import frames
 from quorate.hosts.client.host_only import REFUSED
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.model.envelope import encode_call
+from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import PATIENT, connected, hosts, ports, scenario
 from tests.tidy.source import ROOT
 

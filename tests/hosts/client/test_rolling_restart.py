@@ -10,11 +10,11 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin.server import AdminServer
 from quorate.hosts.client import frames
 from quorate.hosts.client.dial import Dialler, usable_peers
 from quorate.hosts.membership.client_redirect import admin_address
+from tests.certificates import dev_certificates
 from tests.hosts.admin.real_hosts import patch_global
 from tests.hosts.client.cluster_support import (
     PATIENT,

@@ -10,10 +10,10 @@ import pytest
 from quorate import Cluster, ConfigError, Host, TlsFiles, Unavailable
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.wire.port_allocator import free_addresses
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.membership import members
 from quorate.hosts.membership.addresses import OwnAddress, PeerBook
 from quorate.hosts.settings.config import Settings
+from tests.certificates import dev_certificates
 from tests.scenarios import FAST, run_real
 
 pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run_real)]

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.core.wire.port_allocator import free_addresses
-from quorate.core.wire.tls import dev_certificates
+from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import scenario, until
 from tests.scenarios import FAST
 

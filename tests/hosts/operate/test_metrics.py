@@ -17,9 +17,9 @@ import pytest
 
 import quorate
 from quorate.core.wire.port_allocator import free_addresses
-from quorate.core.wire.tls import dev_certificates
 from quorate.hosts.admin import metric_names
 from quorate.hosts.admin.metrics import SCRAPER, help_texts
+from tests.certificates import dev_certificates
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
