@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from contextvars import Context, copy_context
 from copy import copy
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Unavailable
 from quorate.core.group.large_values import is_large
@@ -30,28 +31,65 @@ the leader would win every compare.
 """
 
 Outcome = UpdateResult | BaseException | None
-"""None tells a caller to write by itself, if it has time left."""
+"""None tells a caller to write by itself."""
 
 
-class _Queue:
-    """The calls that wait for one key. `advanced_at` is when an exclusive one was last served."""
+class _KeyQueue:
+    """The calls that wait for one key. `turn_ended` belongs to the last one that wrote alone."""
 
-    def __init__(self) -> None:
+    def __init__(self, group: GroupTransport, target: UpdateTarget) -> None:
+        self.group, self.target = group, target
         self.shared: list[_Waiter] = []
         self.exclusive: deque[_Waiter] = deque()
+        self.turn_ended = asyncio.Event()
+        self.task: asyncio.Task[None] | None = None
         self.advanced_at = float("-inf")
+        self.refusal: Unavailable | None = None
+
+    async def write(self, modify: Modify, *options: Any) -> UpdateResult:
+        """Call `change`, and record for the waiters whether the group answers."""
+        try:
+            result = await change(self.group, self.target, modify, *options)
+        except Exception as error:
+            if not isinstance(error, Unavailable):  # a function's error is an answer too
+                self.advanced_at, self.refusal = self.group.clock.monotonic(), None
+            elif error.outcome == "not_applied":
+                self.refusal = error
+            raise
+        self.advanced_at, self.refusal = self.group.clock.monotonic(), None
+        return result
 
 
 class _Waiter:
-    """One call. `is_sent` is whether the write in progress includes it."""
+    """One call. `is_sent` is whether the shared write in progress includes it."""
 
-    def __init__(self, group: GroupTransport, modify: Modify, timeout: float | None) -> None:
+    def __init__(self, queue: _KeyQueue, modify: Modify, timeout: float | None) -> None:
         self.modify = partial(copy_context().run, modify)
-        self.until = group.clock.monotonic() + group.seconds(timeout)
-        self.outcome: asyncio.Future[Outcome] = group.own_loop.create_future()
+        self._queue, self._timeout, self._began = queue, timeout, queue.group.clock.monotonic()
+        self.outcome: asyncio.Future[Outcome] = queue.group.own_loop.create_future()
         self.ended = asyncio.Event()
         self.is_sent = False
         self.error: BaseException | None = None
+        self.timer = queue.group.scheduler.call_later(self.left_s() + ANSWER_SLACK_S, self._check)
+
+    def left_s(self) -> float:
+        """Return the time left. The default timeout restarts whenever the queue advances."""
+        group, advanced_at = self._queue.group, self._queue.advanced_at
+        began = max(self._began, advanced_at) if self._timeout is None else self._began
+        return max(0.0, began + group.seconds(self._timeout) - group.clock.monotonic())
+
+    def is_waiting(self) -> bool:
+        """Fail the call if its time is up, and return whether it still needs a write."""
+        if not self.outcome.done() and not self.left_s():
+            text = f"change {self._queue.target.key!r}: no write was confirmed before the deadline"
+            refusal = copy(self._queue.refusal) or NotCommitted(text)
+            self.outcome.set_result(OutcomeUnknown(text) if self.is_sent else refusal)
+        return not self.outcome.done()
+
+    def _check(self) -> None:
+        if self.is_waiting():
+            delay_s = self.left_s() + ANSWER_SLACK_S
+            self.timer = self._queue.group.scheduler.call_later(delay_s, self._check)
 
 
 class _NothingToWrite(Exception):
@@ -67,76 +105,55 @@ async def update(
     retry: Retry | int | None,
 ) -> UpdateResult:
     """Like `change`, but after this process's earlier calls, which would make its compare fail."""
-    waiter = _Waiter(group, modify, timeout)
+    group.own_loop.check()
     if (queue := group.waiting_updates.get(target)) is None:
-        queue = group.waiting_updates[target] = _Queue()
+        queue = group.waiting_updates[target] = _KeyQueue(group, target)
         try:
-            return await change(group, target, modify, timeout, request_id, retry)
+            return await queue.write(modify, timeout, request_id, retry)
         finally:
-            if queue.shared or queue.exclusive:
-                Context().run(group.own_loop.create_task, _serve(group, target), "kv.update")
-            else:
+            queue.turn_ended.set()
+            if queue.task is None:
                 del group.waiting_updates[target]
-
-    def left_s() -> float:
-        if timeout is None:  # the default timeout is for a queue that does not advance
-            waiter.until = max(waiter.until, queue.advanced_at + group.seconds(None))
-        return max(0.0, waiter.until - group.clock.monotonic())
-
-    def check_deadline() -> None:
-        nonlocal timer
-        if left_s():
-            timer = group.scheduler.call_later(left_s() + ANSWER_SLACK_S, check_deadline)
-        elif not waiter.outcome.done():
-            waiter.outcome.set_result(None)
-
+    waiter = _Waiter(queue, modify, timeout)
     (queue.shared if request_id is None and retry is None else queue.exclusive).append(waiter)
-    timer = group.scheduler.call_later(left_s() + ANSWER_SLACK_S, check_deadline)
+    queue.task = queue.task or Context().run(group.own_loop.create_task, _serve(queue), "kv.update")
     try:
         if isinstance(outcome := await waiter.outcome, BaseException):
             raise outcome
-        if outcome is not None:
-            return outcome
-        if waiter.is_sent or not left_s():
-            kind = OutcomeUnknown if waiter.is_sent else NotCommitted
-            raise kind(f"change {target.key!r}: no write was confirmed before the deadline")
-        return await change(group, target, modify, timeout and left_s(), request_id, retry)
-    except (Unavailable, asyncio.CancelledError) as error:
-        waiter.error = error
-        raise
+        return outcome or await queue.write(modify, timeout and waiter.left_s(), request_id, retry)
     finally:
-        timer.cancel()
+        waiter.timer.cancel()
         waiter.ended.set()
 
 
-async def _serve(group: GroupTransport, target: UpdateTarget) -> None:
+async def _serve(queue: _KeyQueue) -> None:
     """Alternate between a shared write and an exclusive one, so that neither kind starves."""
-    queue: _Queue = group.waiting_updates[target]
-    now, slice_s = group.clock.monotonic, group.seconds(None) / PAUSES_PER_TIMEOUT
-    paused_at = now()
+    now, interval_s = queue.group.clock.monotonic, queue.group.seconds(None) / PAUSES_PER_TIMEOUT
+    paused_at, rounds = now(), 0
     try:
-        while (batch := queue.shared[:SHARED_UPDATES_MAX]) or queue.exclusive:
-            began = now()
-            if batch:
+        while queue.shared or queue.exclusive:
+            if rounds > 1 and now() - paused_at > interval_s:
+                await asyncio.sleep(interval_s * min(1, PAUSE_WRITES / rounds))
+                paused_at, rounds = now(), 0
+            rounds += 1
+            while queue.exclusive and queue.turn_ended.is_set():
+                if (waiter := queue.exclusive.popleft()).is_waiting():
+                    waiter.outcome.set_result(None)
+                    queue.turn_ended = waiter.ended
+            with suppress(TimeoutError):  # an upload or a backoff must not block shared writes
+                async with asyncio.timeout(interval_s):
+                    await queue.turn_ended.wait()
+            if batch := queue.shared[:SHARED_UPDATES_MAX]:
                 del queue.shared[:SHARED_UPDATES_MAX]
-                await _write(group, target, batch)
-            if queue.exclusive and not (waiter := queue.exclusive.popleft()).outcome.done():
-                waiter.outcome.set_result(None)
-                await waiter.ended.wait()
-                if waiter.error is None:
-                    queue.advanced_at = now()
-            await asyncio.sleep(0)  # callers in a loop join the next write
-            if began - paused_at > slice_s and (queue.shared or queue.exclusive):
-                await asyncio.sleep(min(slice_s, PAUSE_WRITES * (now() - began)))
-                paused_at = now()
+                await _write(queue, batch)
+                await asyncio.sleep(0)  # callers in a loop join the next write
     finally:
-        del group.waiting_updates[target]
+        del queue.group.waiting_updates[queue.target]
 
 
-async def _write(group: GroupTransport, target: UpdateTarget, batch: list[_Waiter]) -> None:
-    left_s = max(0.0, max(waiter.until for waiter in batch) - group.clock.monotonic())
+async def _write(queue: _KeyQueue, batch: list[_Waiter]) -> None:
     try:
-        outcome = await change(group, target, partial(_apply, group, batch), left_s)
+        outcome = await queue.write(partial(_apply, batch), max(map(_Waiter.left_s, batch)))
     except _NothingToWrite:
         outcome = None
     except Exception as error:
@@ -153,11 +170,11 @@ def _outcome_for(waiter: _Waiter, shared: Outcome) -> Outcome:
     return shared if waiter.is_sent else waiter.error
 
 
-def _apply(group: GroupTransport, batch: list[_Waiter], data: bytes | None) -> bytes:
+def _apply(batch: list[_Waiter], data: bytes | None) -> bytes:
     """Return the value after all functions. Each attempt of the write starts again."""
     for waiter in batch:
         waiter.is_sent, waiter.error = False, None
-        if waiter.outcome.done() or group.clock.monotonic() >= waiter.until:
+        if not waiter.is_waiting():
             continue
         try:
             modified = waiter.modify(data)

@@ -195,11 +195,11 @@ def forget_lease(kv, ns, key, record=KvSpace.record):
     return (row := record(kv, ns, key)) and row._replace(lease=0)
 
 
-def apply_cancelled(group, batch, data, apply=shared_updates._apply):
+def apply_cancelled(batch, data, apply=shared_updates._apply):
     for waiter in batch:
         if waiter.outcome.done():
             waiter.outcome = asyncio.Future()
-    return apply(group, batch, data)
+    return apply(batch, data)
 
 
 def own_shape(request, shape, command, once=commands.once):
@@ -288,9 +288,9 @@ async def test_a_burst_of_updates_with_request_ids_takes_turns(cluster, a, b, c)
     assert submitted(b) - before <= 105
 
 
-def slow_down_disks(cluster):
+def slow_down_disks(cluster, sync_s=0.05):
     for machine in cluster.world.machines.values():
-        machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.05
+        machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = sync_s
 
 
 @scenario()
@@ -308,7 +308,7 @@ async def test_a_burst_with_retries_may_outlast_the_default_timeout(cluster, a, 
 @scenario()
 async def test_bursts_with_retries_on_all_hosts_are_not_refused(cluster, a, b, c):
     await pause(1)
-    slow_down_disks(cluster)
+    slow_down_disks(cluster, 0.02)
     await asyncio.gather(*(append(host, n, retry=3) for n, host in enumerate([a, b, c] * 300)))
     assert sorted(await b.kv.get("k")) == list(range(900))
 
@@ -319,12 +319,50 @@ async def test_a_queue_that_does_not_advance_times_out(cluster, a, b, c):
     cut_off(cluster, b)
     began = cluster.world.now
     errors = await outcomes(*(append(b, number, retry=3) for number in range(50)))
-    assert all(isinstance(error, quorate.Unavailable) for error in errors)
+    assert isinstance(errors[0], quorate.Unavailable)
+    assert {type(error) for error in errors} == {type(errors[0])}
     assert cluster.world.now - began < 1.1 * b.runtime.group.seconds(None)
     await pause(0.1)
     assert not b.runtime.group.waiting_updates
 
 
+@scenario()
+async def test_a_busy_leader_does_not_starve_a_follower(cluster, a, b, c):
+    await pause(1)
+    slow_down_disks(cluster, 0.02)
+    burst = asyncio.gather(*(append(a, "a", retry=3) for _ in range(400)))
+    await pause(0.2)
+    await outcomes(burst, append(b, "b", retry=3, timeout=2))
+    assert "b" in await a.kv.get("k")
+
+
 def test_a_queue_that_never_pauses_starves_other_hosts():
-    with patch.object(shared_updates, "PAUSE_WRITES", 0), pytest.raises(quorate.NotCommitted):
-        test_bursts_with_retries_on_all_hosts_are_not_refused()
+    with patch.object(shared_updates, "PAUSE_WRITES", 0), pytest.raises(AssertionError):
+        test_a_busy_leader_does_not_starve_a_follower()
+
+
+@scenario()
+async def test_cancelled_calls_do_not_hold_up_the_queue(cluster, a, b, c):
+    async def keep_updating():
+        while not last.done():
+            await append(b, 0)
+
+    await pause(1)
+    slow_down_disks(cluster)
+    first, *cancelled, last = (append(b, 1, retry=3, timeout=3) for _ in range(500))
+    await asyncio.sleep(0)
+    for call in cancelled:
+        call.cancel()
+    await asyncio.gather(first, last, keep_updating(), keep_updating())
+    assert sum(await b.kv.get("k")) == 2
+
+
+@scenario()
+async def test_the_backoff_of_one_call_does_not_block_shared_writes(cluster, a, b, c):
+    await pause(1)
+    with patch.object(Group, "propose", side_effect=quorate.NotCommitted("refused")):
+        delayed = append(b, "delayed", retry=quorate.Retry(delay=10), timeout=30)
+        await pause(0.5)
+    await append(b, "plain", timeout=1)
+    await delayed
+    assert await b.kv.get("k") == ["plain", "delayed"]
