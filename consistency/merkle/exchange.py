@@ -59,12 +59,11 @@ class Exchange:
     # --- commands ---------------------------------------------------------------------------------
 
     def start(
-        self, peer: str, stores: Sequence[str] | None, partitions: Iterable[int], done: Done
+        self, peer: str, stores: Sequence[str], partitions: Iterable[int], done: Done
     ) -> bool:
         """Start a two-way exchange with `peer`, and call `done(report)` exactly once, later.
 
-        If `stores` is None, all stores of either host are compared. Returns False without starting
-        if this object is stopped or too many exchanges with the peer are running.
+        Returns False if this object is stopped or too many exchanges with the peer are running.
         """
         running = sum(session.peer == peer for session, _ in self._sessions.values())
         if not self._running or running >= self.settings.sessions_per_peer_max:
@@ -72,13 +71,8 @@ class Exchange:
         wanted = tuple(sorted(set(partitions)))
         if not all(0 <= partition < PAGES for partition in wanted):
             raise UsageError(f"partitions are numbered 0 to {PAGES - 1}")
-        names = sorted(self._data.stores()) if stores is None else list(dict.fromkeys(stores))
-        whole = Round(
-            self._data,
-            wanted,
-            part_bytes=self.settings.part_bytes,
-            follow_others=stores is None,
-        )
+        names = list(dict.fromkeys(stores))
+        whole = Round(self._data, wanted, part_bytes=self.settings.part_bytes)
         self._number += 1
         session = ExchangeInitiator(
             self._number,

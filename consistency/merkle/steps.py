@@ -43,8 +43,6 @@ class Round:
     """A larger state is transferred in parts of about this size."""
     other_cuts: bool = False
     """Whether the peer supports transfers in parts; see `messages`."""
-    follow_others: bool = False
-    """Also compare stores that only the peer knows."""
     actors: tuple[int, ...] = ()
     applied: dict[int, int] | None = None
     others: dict[str, int] = field(default_factory=dict[str, int])

@@ -55,8 +55,6 @@ class RootsStep:
             steps += self._differing(whole, store, theirs)
         new = [name for name in others if name not in whole.others and name not in self._stores]
         whole.others.update((name, others[name]) for name in new)
-        if new and whole.follow_others:
-            steps.append(RootsStep(new))
         then(steps)
 
     @staticmethod

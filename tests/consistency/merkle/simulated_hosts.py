@@ -248,6 +248,8 @@ class Pair:
 
     def begin(self, stores: list[str] | None = None, partitions: Any = range(256)) -> list[Report]:
         reports: list[Report] = []
+        if stores is None:
+            stores = sorted({*self.a.stores(), *self.b.stores()})
         assert self.exchanges["a"].start("b", stores, partitions, reports.append)
         return reports
 

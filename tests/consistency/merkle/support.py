@@ -42,7 +42,8 @@ class Split:
 
     def sync(self) -> Report:
         reports: list[Report] = []
-        assert self.exchanges["a"].start("b", None, range(256), reports.append)
+        stores = sorted({name for host in "ab" for name in self.town[host].replica.stores()})
+        assert self.exchanges["a"].start("b", stores, range(256), reports.append)
         self.town.queue.run_until(self.town.queue.now + 60, lambda: bool(reports))
         return reports[0]
 

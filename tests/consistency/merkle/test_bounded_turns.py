@@ -66,7 +66,7 @@ def exchange(monkeypatch, shape, writers):
         work.clear()
         return bool(reports)
 
-    assert split.exchanges["a"].start("b", None, range(256), reports.append)
+    assert split.exchanges["a"].start("b", names, range(256), reports.append)
     town.queue.run_until(town.queue.now + 100, end_of_turn)
     assert reports[0].complete
     for host in "ab":

@@ -135,7 +135,7 @@ def test_only_the_partitions_that_were_asked_for_are_compared() -> None:
     assert pair.sync(partitions=[]).complete
 
 
-def test_stores_unknown_to_one_side_are_followed_or_reported() -> None:
+def test_stores_unknown_to_one_side_are_reported() -> None:
     pair = Pair()
     pair.a.put("only-a", "k", 1)
     pair.b.put("only-b", "k", 2)

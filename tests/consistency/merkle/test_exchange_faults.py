@@ -132,13 +132,13 @@ def test_exchanges_with_one_peer_are_few_and_none_begins_after_the_end() -> None
     pair = Pair()
     pair.fill(10)
     first, second = pair.begin(), pair.begin()
-    assert not pair.exchanges["a"].start("b", None, range(256), lambda report: None)
+    assert not pair.exchanges["a"].start("b", ["s"], range(256), lambda report: None)
     assert pair.exchanges["a"].statistics()["running"] == 2
     pair.exchanges["a"].stop()
     assert [reports[0].why for reports in (first, second)] == ["stopped", "stopped"]
-    assert not pair.exchanges["a"].start("b", None, range(256), lambda report: None)
+    assert not pair.exchanges["a"].start("b", ["s"], range(256), lambda report: None)
     with pytest.raises(UsageError):
-        pair.exchanges["b"].start("a", None, [256], lambda report: None)
+        pair.exchanges["b"].start("a", ["s"], [256], lambda report: None)
 
 
 ROOTS = {"o": "roots", "parts": bytes(32), "roots": {}}

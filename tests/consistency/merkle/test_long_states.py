@@ -38,7 +38,7 @@ def test_a_large_set_is_repaired_in_short_messages(owner: str) -> None:
     fill(split, owner, ELEMENTS)
     split.operate(owner, "count", "pn_counter", "increment", 5)
     reports: list[Report] = []
-    assert split.exchanges["a"].start("b", None, range(256), reports.append)
+    assert split.exchanges["a"].start("b", ["s"], range(256), reports.append)
     lengths: set[int] = set()
     while not reports:
         split.town.pass_time(0.0005)
@@ -72,7 +72,7 @@ def test_an_exchange_that_broke_off_goes_on_where_it_was(wait_s: float) -> None:
     split = apart()
     fill(split, "b", ELEMENTS)
     reports: list[Report] = []
-    assert split.exchanges["a"].start("b", None, range(256), reports.append)
+    assert split.exchanges["a"].start("b", ["s"], range(256), reports.append)
     whole = len(codec.dumps(ELEMENTS))
     while split.network.bytes["ae"] < 0.95 * whole:
         split.town.pass_time(0.0001)

@@ -96,7 +96,7 @@ def test_an_exchange_sends_no_unsynced_update(asker: str) -> None:
     town["b"].put("k", "in memory")
     reports: list[Report] = []
     other = "b" if asker == "a" else "a"
-    assert split.exchanges[asker].start(other, None, range(256), reports.append)
+    assert split.exchanges[asker].start(other, ["s"], range(256), reports.append)
     town.pass_time(2)
     assert town["a"].get("k") is None
     town["b"].disk.full = False
