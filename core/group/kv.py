@@ -396,8 +396,8 @@ class KV:
             type: The type to convert the stored value to. The result of `fn` must match it too.
             default: The value that `fn` receives if the key does not exist.
             ttl: Seconds after which the key is deleted. Ignored if the key already has an expiry.
-            timeout: Seconds for the whole update. Defaults to the host's `timeout_s`, which does
-                not count the time in which this process's earlier updates are written.
+            timeout: Seconds for the whole update. Defaults to the host's `timeout_s`, which
+                restarts after each earlier update of this process, and after up to 1,000 conflicts.
             request_id: An idempotency key, as for `put`.
             retry: A `Retry` or a number of attempts, as for `put`.
 

@@ -10,7 +10,7 @@ and the result of that transaction, so a request can be repeated by any release.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -26,8 +26,11 @@ from quorate.core.machine import commands, ops, results
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import KvRecord
 from quorate.core.retry import Retry
 
+CONFLICTS_MAX = 1000
+"""After this many lost compares, a deadline is no longer extended."""
 Modify = Callable[[bytes | None], bytes]
 """Maps an encoded value, or None for a missing key, to the new one."""
 
@@ -57,11 +60,12 @@ async def change(
     request_id: str | None = None,
     retry: Retry | int | None = None,
     by: int | None = None,
+    on_progress: Callable[[], float] | None = None,
 ) -> UpdateResult:
     """Replace the key's value with `modify(value)`. Pass `by` if `modify` only adds that amount.
 
-    Raises the errors of `modify`, or `NotCommitted` if other writers win every attempt until the
-    deadline.
+    `on_progress` is called after each compare, and returns the least seconds to go on for. Raises
+    the errors of `modify`, or `NotCommitted` if other writers win until the deadline.
     """
     ns, key, ttl_ms = target
     until = group.clock.monotonic() + group.seconds(timeout)
@@ -80,13 +84,16 @@ async def change(
         size_bytes = value_bytes + 2 * len(key) + 64
         return await once.propose(scope, command, size_bytes, left(), name, retry, shape=ops.TXN)
 
+    def read(left_s: float) -> Awaitable[KvRecord | None]:
+        return group.read(level, max(0.0, left_s), Machine.kv_get, key, ns)
+
     async def attempt() -> Applied:
         nonlocal until, level
         if by is not None and tries == 1 and group.may_use(commands.INCREMENT_VERSION):
             # A client's host may not support it, or `by` may not be a small integer.
             with suppress(UsageError):
                 return await propose(commands.increment(key, by, await new_expiry(), ns), 0)
-        row = stored = await group.read(level, left(), Machine.kv_get, key, ns)
+        row = stored = await once.again(read, timeout=left(), request_id=name, retry=retry)
         if row is not None and is_reference(row.value):
             began = group.clock.monotonic()
             row = await group.large.current_row(row, ns, timeout and left())
@@ -101,7 +108,7 @@ async def change(
                 if level != "local":
                     raise
                 level = "linearizable"  # no compare will show whether the copy was stale
-                if stored == await group.read(level, left(), Machine.kv_get, key, ns):
+                if stored == await once.again(read, timeout=left(), request_id=name, retry=retry):
                     raise
                 return await attempt()
             written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
@@ -128,6 +135,8 @@ async def change(
             scope = f"update\0{ns}\0{key}\0{tries}"
             index, term, answer = await attempt()
             revision, held, parts = results.raise_for(answer, f"change {key!r}")
+            if on_progress and tries < CONFLICTS_MAX:
+                until = max(until, group.clock.monotonic() + on_progress())
             if held:
                 if by is not None:
                     results.raise_for(parts[1], f"increment {key!r}")

@@ -15,7 +15,7 @@ from copy import copy
 from functools import partial
 from typing import Any, Final
 
-from quorate.core.errors import NotCommitted, OutcomeUnknown, Unavailable
+from quorate.core.errors import OutcomeUnknown, Timeout, Unavailable
 from quorate.core.group.large_values import is_large
 from quorate.core.group.read_modify_write import Modify, UpdateResult, UpdateTarget, change
 from quorate.core.group.transport import GroupTransport
@@ -46,18 +46,21 @@ class _KeyQueue:
         self.advanced_at = float("-inf")
         self.refusal: Unavailable | None = None
 
-    async def write(self, modify: Modify, *options: Any) -> UpdateResult:
-        """Call `change`, and record for the waiters whether the group answers."""
+    async def write(self, callers: list[_Waiter], modify: Modify, *options: Any) -> UpdateResult:
+        """Call `change` for `callers`, and record for all waiters whether the group answers."""
+
+        def advance() -> float:
+            self.advanced_at, self.refusal = self.group.clock.monotonic(), None
+            return max(caller.left_s() for caller in callers)
+
         try:
-            result = await change(self.group, self.target, modify, *options)
+            return await change(self.group, self.target, modify, *options, on_progress=advance)
         except Exception as error:
             if not isinstance(error, Unavailable):  # a function's error is an answer too
-                self.advanced_at, self.refusal = self.group.clock.monotonic(), None
+                advance()
             elif error.outcome == "not_applied":
                 self.refusal = error
             raise
-        self.advanced_at, self.refusal = self.group.clock.monotonic(), None
-        return result
 
 
 class _Waiter:
@@ -82,7 +85,7 @@ class _Waiter:
         """Fail the call if its time is up, and return whether it still needs a write."""
         if not self.outcome.done() and not self.left_s():
             text = f"change {self._queue.target.key!r}: no write was confirmed before the deadline"
-            refusal = copy(self._queue.refusal) or NotCommitted(text)
+            refusal = copy(self._queue.refusal) or Timeout(text)
             self.outcome.set_result(OutcomeUnknown(text) if self.is_sent else refusal)
         return not self.outcome.done()
 
@@ -105,25 +108,25 @@ async def update(
     retry: Retry | int | None,
 ) -> UpdateResult:
     """Like `change`, but after this process's earlier calls, which would make its compare fail."""
-    group.own_loop.check()
-    if (queue := group.waiting_updates.get(target)) is None:
-        queue = group.waiting_updates[target] = _KeyQueue(group, target)
-        try:
-            return await queue.write(modify, timeout, request_id, retry)
-        finally:
-            queue.turn_ended.set()
-            if queue.task is None:
-                del group.waiting_updates[target]
+    queue = group.waiting_updates.get(target) or _KeyQueue(group, target)
     waiter = _Waiter(queue, modify, timeout)
-    (queue.shared if request_id is None and retry is None else queue.exclusive).append(waiter)
-    queue.task = queue.task or Context().run(group.own_loop.create_task, _serve(queue), "kv.update")
+    if target in group.waiting_updates:
+        (queue.shared if request_id is None and retry is None else queue.exclusive).append(waiter)
+        if queue.task is None:
+            queue.task = Context().run(group.own_loop.create_task, _serve(queue), "kv.update")
+    else:
+        group.waiting_updates[target], queue.turn_ended = queue, waiter.ended
+        waiter.outcome.set_result(None)
     try:
         if isinstance(outcome := await waiter.outcome, BaseException):
             raise outcome
-        return outcome or await queue.write(modify, timeout and waiter.left_s(), request_id, retry)
+        left_s = timeout and waiter.left_s()
+        return outcome or await queue.write([waiter], modify, left_s, request_id, retry)
     finally:
         waiter.timer.cancel()
         waiter.ended.set()
+        if queue.task is None:
+            del group.waiting_updates[target]
 
 
 async def _serve(queue: _KeyQueue) -> None:
@@ -143,8 +146,9 @@ async def _serve(queue: _KeyQueue) -> None:
             with suppress(TimeoutError):  # an upload or a backoff must not block shared writes
                 async with asyncio.timeout(interval_s):
                     await queue.turn_ended.wait()
-            if batch := queue.shared[:SHARED_UPDATES_MAX]:
-                del queue.shared[:SHARED_UPDATES_MAX]
+            batch = [waiter for waiter in queue.shared[:SHARED_UPDATES_MAX] if waiter.is_waiting()]
+            del queue.shared[:SHARED_UPDATES_MAX]
+            if batch:
                 await _write(queue, batch)
                 await asyncio.sleep(0)  # callers in a loop join the next write
     finally:
@@ -153,7 +157,7 @@ async def _serve(queue: _KeyQueue) -> None:
 
 async def _write(queue: _KeyQueue, batch: list[_Waiter]) -> None:
     try:
-        outcome = await queue.write(partial(_apply, batch), max(map(_Waiter.left_s, batch)))
+        outcome = await queue.write(batch, partial(_apply, batch), max(map(_Waiter.left_s, batch)))
     except _NothingToWrite:
         outcome = None
     except Exception as error:

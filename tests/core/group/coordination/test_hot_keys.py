@@ -195,13 +195,6 @@ def forget_lease(kv, ns, key, record=KvSpace.record):
     return (row := record(kv, ns, key)) and row._replace(lease=0)
 
 
-def apply_cancelled(batch, data, apply=shared_updates._apply):
-    for waiter in batch:
-        if waiter.outcome.done():
-            waiter.outcome = asyncio.Future()
-    return apply(batch, data)
-
-
 def own_shape(request, shape, command, once=commands.once):
     return once(request, command[0], command)
 
@@ -228,7 +221,12 @@ BUGS = [
     (shared_updates, "update", read_modify_write.change, SHARING),
     (shared_updates, "copy_context", shared_updates.Context, SHARING),
     (shared_updates, "_outcome_for", lambda _, shared: shared, SHARING),
-    (shared_updates, "_apply", apply_cancelled, test_cancelling_an_update_affects_no_other),
+    (
+        shared_updates._Waiter,
+        "is_waiting",
+        lambda _: True,
+        test_cancelling_an_update_affects_no_other,
+    ),
     (shared_updates, "OutcomeUnknown", quorate.NotCommitted, TIMEOUTS),
     (
         commands,
@@ -308,7 +306,7 @@ async def test_a_burst_with_retries_may_outlast_the_default_timeout(cluster, a, 
 @scenario()
 async def test_bursts_with_retries_on_all_hosts_are_not_refused(cluster, a, b, c):
     await pause(1)
-    slow_down_disks(cluster, 0.02)
+    slow_down_disks(cluster)
     await asyncio.gather(*(append(host, n, retry=3) for n, host in enumerate([a, b, c] * 300)))
     assert sorted(await b.kv.get("k")) == list(range(900))
 
@@ -366,3 +364,36 @@ async def test_the_backoff_of_one_call_does_not_block_shared_writes(cluster, a, 
     await append(b, "plain", timeout=1)
     await delayed
     assert await b.kv.get("k") == ["plain", "delayed"]
+
+
+@scenario()
+async def test_conflicts_restart_only_the_default_timeout_and_not_forever(cluster, a, b, c):
+    async def overwrite(seconds):
+        until = cluster.world.now + seconds
+        while cluster.world.now < until:
+            await a.kv.put("k", [])
+
+    async def contend(*options):
+        writer = asyncio.ensure_future(overwrite(12))
+        await pause(0.2)
+        ends = await outcomes(*(append(b, 0, **keywords) for keywords in options))
+        await writer
+        return [isinstance(end, quorate.Unavailable) for end in ends]
+
+    await pause(1)
+    slow_down_disks(cluster)
+    assert await contend({"retry": 3}, {"retry": 3}, {}, {"timeout": 2}) == [False] * 3 + [True]
+    with patch.object(read_modify_write, "CONFLICTS_MAX", 3):
+        assert await contend({"retry": 3}, {}) == [True, True]
+
+
+@scenario()
+async def test_retry_covers_the_read_of_an_update(cluster, a, b, c):
+    await pause(1)
+    cut_off(cluster, b)
+    await pause(6)
+    call = append(b, 0, retry=20, timeout=60)
+    await pause(10)
+    heal(cluster)
+    await call
+    assert await a.kv.get("k") == [0]
