@@ -9,8 +9,9 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.chaos.live.toxiproxy.api import Proxy, Toxic
+from quorate.chaos.live.toxiproxy.api import Toxic
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
+from tests.chaos.live.toxiproxy.support import create_proxy
 from tests.combined.overload.load import Worker, counted, offer, outcome
 from tests.scenarios import run_real
 
@@ -24,7 +25,7 @@ def one_host(**settings):
 async def test_a_client_on_a_narrow_link_refuses_the_excess_and_keeps_its_lease():
     async with one_host() as cluster, ToxiproxyServer() as toxiproxy:
         upstream = cluster.hosts["a"].admin_address
-        proxy = await toxiproxy.api.create_proxy(Proxy("client", "127.0.0.1:0", upstream))
+        proxy = await create_proxy(toxiproxy.api, "client", upstream)
         await toxiproxy.api.add_toxic("client", Toxic("bandwidth", {"rate": 2000}))
         async with quorate.connect(proxy.listen) as client:
             lease, value = await client.leases.grant(ttl=10), os.urandom(50_000)
@@ -44,7 +45,7 @@ async def test_a_client_on_a_narrow_link_is_refused_the_excess_of_large_replies(
     async with one_host() as cluster, ToxiproxyServer() as toxiproxy:
         await cluster.hosts["a"].kv.put("key", os.urandom(200_000))
         upstream = cluster.hosts["a"].admin_address
-        proxy = await toxiproxy.api.create_proxy(Proxy("client", "127.0.0.1:0", upstream))
+        proxy = await create_proxy(toxiproxy.api, "client", upstream)
         narrow = Toxic("bandwidth", {"rate": 2000}, "downstream")
         await toxiproxy.api.add_toxic("client", narrow)
         async with quorate.connect(proxy.listen) as client:

@@ -34,7 +34,6 @@ class Relay:
         self._open.set()
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self.bytes_carried = 0
         self.address = ""
 
     async def start(self) -> str:
@@ -82,7 +81,6 @@ class Relay:
             async with aclosing(chunks):
                 async for data in chunks:
                     await self._open.wait()
-                    self.bytes_carried += len(data)
                     sink.write(data)
                     await sink.drain()
             await self._open.wait()

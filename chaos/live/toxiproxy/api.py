@@ -111,10 +111,6 @@ class ToxiproxyApi:
     async def proxy(self, name: str) -> Proxy:
         return _proxy(await self._call("GET", f"/proxies/{_safe(name)}"))
 
-    async def create_proxy(self, proxy: Proxy) -> Proxy:
-        """Create a proxy without its toxics, and return it with its actual port."""
-        return _proxy(await self._call("POST", "/proxies", proxy.body()))
-
     async def populate(self, proxies: Sequence[Proxy]) -> None:
         """Create or replace several proxies, without toxics. Other proxies are unaffected."""
         await self._call("POST", "/populate", [proxy.body() for proxy in proxies])

@@ -15,15 +15,18 @@ pytestmark = pytest.mark.processes
 
 Echo = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 ADDRESSES = {"a": "127.0.0.1:1", "b": "127.0.0.1:2", "c": "127.0.0.1:3"}
+received = bytearray()
 
 
 async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     while data := await reader.read(100):
+        received.extend(data)
         writer.write(data)
     writer.close()
 
 
 async def scenario(scene: Callable[[Relay], Awaitable[None]], delay_s: float = 0.0) -> None:
+    received.clear()
     server = await asyncio.start_server(echo, "127.0.0.1", 0)
     relay = Relay(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", delay_s)
     await relay.start()
@@ -55,7 +58,7 @@ async def test_data_sent_in_a_partition_arrives_after_the_heal(relay: Relay, /) 
     for _ in range(200):
         await asyncio.sleep(0)
     assert not answer.done()
-    assert relay.bytes_carried == 12  # to the target and back, before the partition
+    assert received == b"before"
     relay.heal()
     assert await answer == b"meanwhile"
     writer.close()

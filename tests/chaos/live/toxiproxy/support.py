@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+from quorate.chaos.live.toxiproxy.api import Proxy
+
 SOON_S = 60.0
 
 
@@ -36,3 +38,9 @@ async def rest_of(reader: asyncio.StreamReader) -> bytes:
         with suppress(ConnectionResetError):
             return await reader.read()
     return b""
+
+
+async def create_proxy(api, name, upstream):
+    """Create a proxy on a free port."""
+    await api.populate([Proxy(name, "127.0.0.1:0", upstream)])
+    return await api.proxy(name)

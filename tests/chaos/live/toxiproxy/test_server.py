@@ -13,7 +13,7 @@ from quorate.chaos.live.toxiproxy.api import Proxy, Toxic, ToxiproxyError, Toxip
 from quorate.chaos.live.toxiproxy.find import VERSION, ToxiproxyMissing
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from tests.chaos.live.toxiproxy.conftest import echo, halt
-from tests.chaos.live.toxiproxy.support import SOON_S, dialled, rest_of, say
+from tests.chaos.live.toxiproxy.support import SOON_S, create_proxy, dialled, rest_of, say
 
 Scenario = Callable[[ToxiproxyServer, str], Awaitable[None]]
 
@@ -39,7 +39,7 @@ async def test_proxies_live_and_die(
 ) -> None:
     api = server.api
     assert await api.version() == VERSION
-    made = await api.create_proxy(Proxy("a~b", "127.0.0.1:0", upstream))
+    made = await create_proxy(api, "a~b", upstream)
     assert made.enabled and not made.listen.endswith(":0")
     async with dialled(made.listen) as (reader, writer):
         assert await say(reader, writer, b"hello") == b"hello"
@@ -61,7 +61,7 @@ async def test_toxics_are_added_and_removed(
     server: ToxiproxyServer, upstream: str, /, toxiproxy_binary: Path
 ) -> None:
     api = server.api
-    await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
+    await create_proxy(api, "p", upstream)
     slow = Toxic("latency", {"latency": 40, "jitter": 0})
     made = await api.add_toxic("p", slow)
     assert (made.name, made.attributes) == ("latency_upstream", slow.attributes)
@@ -79,7 +79,7 @@ async def test_a_black_hole_drops_one_direction(
     server: ToxiproxyServer, upstream: str, /, toxiproxy_binary: Path
 ) -> None:
     api = server.api
-    proxy = await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
+    proxy = await create_proxy(api, "p", upstream)
     async with dialled(proxy.listen) as (reader, writer):
         assert await say(reader, writer, b"before") == b"before"
         await api.add_toxic("p", Toxic("timeout", {"timeout": 0}))
@@ -93,7 +93,7 @@ async def test_a_stall_loses_nothing(
     server: ToxiproxyServer, upstream: str, /, toxiproxy_binary: Path
 ) -> None:
     api = server.api
-    proxy = await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
+    proxy = await create_proxy(api, "p", upstream)
     async with dialled(proxy.listen) as (reader, writer):
         assert await say(reader, writer, b"before") == b"before"
         await api.add_toxic("p", Toxic("bandwidth", {"rate": 0}))
@@ -107,7 +107,7 @@ async def test_a_limit_ends_the_connection(
     server: ToxiproxyServer, upstream: str, /, toxiproxy_binary: Path
 ) -> None:
     api = server.api
-    proxy = await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
+    proxy = await create_proxy(api, "p", upstream)
     await api.add_toxic("p", Toxic("limit_data", {"bytes": 4}))
     async with dialled(proxy.listen) as (reader, writer):
         writer.write(b"12345678")
@@ -121,11 +121,12 @@ async def test_a_refusal_names_the_call(
     with pytest.raises(ToxiproxyError, match="GET /proxies/none") as caught:
         await api.proxy("none")
     assert caught.value.status == 404
-    await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
+    await create_proxy(api, "p", upstream)
     with pytest.raises(ToxiproxyError, match="invalid toxic type"):
         await api.add_toxic("p", Toxic("earthquake"))
+    await api.add_toxic("p", Toxic("latency"))
     with pytest.raises(ToxiproxyError) as caught:
-        await api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
+        await api.add_toxic("p", Toxic("latency"))
     assert caught.value.status == 409
 
 
@@ -133,9 +134,9 @@ async def test_a_hung_server_is_replaced_with_the_same_proxies(
     server: ToxiproxyServer, upstream: str, /, toxiproxy_binary: Path
 ) -> None:
     slow = Toxic("latency", {"latency": 5, "jitter": 0})
-    made = await server.api.create_proxy(Proxy("p", "127.0.0.1:0", upstream))
+    made = await create_proxy(server.api, "p", upstream)
     server.remember(Proxy("p", made.listen, upstream, True, (slow,)))
-    cut = await server.api.create_proxy(Proxy("q", "127.0.0.1:0", upstream))
+    cut = await create_proxy(server.api, "q", upstream)
     server.remember(Proxy("q", cut.listen, upstream, False))
     first = server.pid
     assert first is not None
