@@ -245,7 +245,7 @@ def applies_one_by_one(merger: StateMerger, actor: int, updates: list[Any], grou
 def starts_half(
     exchange: Exchange,
     peer: str,
-    stores: Sequence[str] | None,
+    stores: Sequence[str],
     partitions: Iterable[int],
     done: Any,
 ) -> bool:
