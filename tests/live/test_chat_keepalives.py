@@ -5,7 +5,7 @@ import json
 
 import pytest
 from aiohttp import web
-from aiohttp.test_utils import RawTestServer
+from aiohttp.test_utils import TestServer
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
 
@@ -47,7 +47,10 @@ async def test_only_a_stream_without_keepalives_is_abandoned(case, monkeypatch):
     monkeypatch.setattr(stream_timeout, "TEXT_SILENCE_MAX_S", 1)
     if case == "injected bug":
         monkeypatch.setattr(stream_timeout, "HTTP_CLIENT_PATHS", ())
-    async with RawTestServer(respond) as server:
+    # Only this route counts: a parallel test may still poll the stopped host that had the port.
+    app = web.Application()
+    app.router.add_post("/v1/chat/completions", respond)
+    async with TestServer(app) as server:
         provider = OpenAIProvider(base_url=str(server.make_url("/v1")), api_key="unused")
         monkeypatch.setattr(Patient, "model", OpenAIChatModel("local", provider=provider))
         async with provider.client, quorate.Cluster.local(1, timeout_s=60) as cluster:
