@@ -1,4 +1,4 @@
-"""Records the processor time of the `computed` cases, from which `make test` picks the cheap ones.
+"""Records the processor time of the expensive `computed` cases, which `make test` omits.
 
 `cpu_times.txt` has the path of each file, followed by an indented line for each of its cases.
 """

@@ -10,7 +10,6 @@ from functools import cache
 from tests import cpu_times, slow_tests
 
 GROUPS = {"timed", "sockets", "processes"}
-QUICK_S_MAX = 0.2
 CPU_TIMES_S = cpu_times.read()
 
 
@@ -31,7 +30,7 @@ def may_match(expression, markers):
 
 
 def is_cheap(test_id):
-    return CPU_TIMES_S.get(test_id, 0) <= QUICK_S_MAX and slow_tests.part_of(test_id) is None
+    return test_id not in CPU_TIMES_S and slow_tests.part_of(test_id) is None
 
 
 def pytest_ignore_collect(collection_path, config):

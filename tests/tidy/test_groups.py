@@ -32,9 +32,9 @@ def test_no_file_is_ignored_for_another_kind_of_expression(expression):
     assert groups.may_match(expression, {"sockets"})
 
 
-def test_new_cases_are_cheap_and_recorded_ones_may_not_be():
+def test_new_cases_are_cheap_and_recorded_ones_are_not():
     assert groups.is_cheap("tests/test_new.py::test_new")
-    assert not groups.is_cheap(max(groups.CPU_TIMES_S, key=groups.CPU_TIMES_S.get))
+    assert not groups.is_cheap(min(groups.CPU_TIMES_S, key=groups.CPU_TIMES_S.get))
     assert not groups.is_cheap(slow_tests.ENTRIES[0])
 
 
