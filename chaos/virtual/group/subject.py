@@ -162,6 +162,8 @@ class GroupSubject(Subject):
         """Check that the healed group holds no election for `QUIET_S`."""
         now = self.world.now
         if self._quiet_since is None:
+            if self.world.leader() is None:  # a slow one resigned after the fresh writes
+                return "no host leads"
             self._quiet_since, self._quiet_term = now, term
         if term != self._quiet_term:
             self.world.find(

@@ -21,3 +21,7 @@ def test_every_seed_holds() -> None:
 
 def test_a_transfer_that_outlasts_the_faults_is_no_unrest() -> None:
     assert TASK.run(TASK.options(8300022)).findings == []
+
+
+def test_replacing_a_leader_that_resigned_for_a_slow_sync_is_no_unrest() -> None:
+    assert TASK.run(TASK.options(353)).findings == []
