@@ -21,6 +21,9 @@ from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER, NodeState
 DEFER_S = 60.0
 """How long a host that was found to be slow lets the others campaign first."""
 
+Tally = dict[str, bool]
+"""For each host that granted its vote, whether its folder is in doubt."""
+
 
 class Elections:
     """Campaigns when the leader falls silent, and votes in the campaigns of other hosts."""
@@ -34,9 +37,8 @@ class Elections:
         self.peers_in_doubt: set[str] = set()
         """Voters that reported a possibly outdated folder since the last leader was known."""
         self._pre_vote_round = 0
-        self._pre_votes: set[str] = set()
-        self._votes: set[str] = set()
-        self._doubters: set[str] = set()
+        self._pre_votes: Tally = {}
+        self._votes: Tally = {}
         self._transfer_campaign = False
         self._excused_at = -1e9
         """The value of `heard_at` when this host last extended its timeout because of a stall."""
@@ -152,31 +154,26 @@ class Elections:
                     },
                 )
 
-    def _own_vote(self) -> set[str]:
-        """Start a campaign's tally with this host's own vote."""
+    def _own_vote(self) -> Tally:
+        return {self._node.host_id: bool(self._node.journal.doubt)}
+
+    def _is_elected_by(self, votes: Tally) -> bool:
         node = self._node
-        self._doubters = {node.host_id} if node.journal.doubt else set()
-        return {node.host_id}
+        trusted = {voter for voter, in_doubt in votes.items() if not in_doubt}
+        is_unanimous = all(voter in votes for voter in node.configuration.voters)
+        return node.is_majority(trusted) or (is_unanimous and node.unanimity_suffices())
 
-    def _is_elected_by(self, votes: set[str]) -> bool:
-        return self._node.is_majority(votes - self._doubters) or votes.issuperset(
-            self._node.configuration.voters
-        )
-
-    def _accept_reply(self, peer: str, message: Message) -> bool:
-        """Return whether a reply comes from the voter's configured folder, and record any doubt."""
-        if not self._node.configuration.names(peer, message.get("folder", "")):
-            return False
-        if message.get("doubt"):
-            self._doubters.add(peer)
-        return True
+    def _add_vote(self, votes: Tally, peer: str, reply: Message) -> None:
+        """Record a granted vote, if it comes from the voter's configured folder."""
+        if self._node.configuration.names(peer, reply.get("folder", "")):
+            votes[peer] = reply.get("doubt", False)
 
     def _count_pre_votes(self) -> None:
         if self._node.role != LEADER and self._is_elected_by(self._pre_votes):
             self._campaign()
 
     def _campaign(self) -> None:
-        self._pre_votes = set()
+        self._pre_votes = {}
         self._node.become_candidate()
         self._votes = self._own_vote()
         self._request_votes("vote", self._node.term)
@@ -217,7 +214,7 @@ class Elections:
         # Of two hosts that campaign at once, the lower one withdraws, or they would split the vote.
         ours = (node.journal.last_term, node.journal.last_index, node.host_id)
         if ok and (message["last_term"], message["last"], peer) > ours:
-            self._pre_votes = set()
+            self._pre_votes = {}
         self._answer(peer, {"type": "pre_vote_reply", "round": message["round"], "ok": ok})
 
     def _answer(self, peer: str, reply: Message) -> None:
@@ -234,13 +231,8 @@ class Elections:
             self.peers_in_doubt.discard(peer)
         if message["term"] > node.term:
             node.step_down(message["term"])
-        elif (
-            message["ok"]
-            and message["round"] == self._pre_vote_round
-            and self._pre_votes
-            and self._accept_reply(peer, message)
-        ):
-            self._pre_votes.add(peer)
+        elif message["ok"] and message["round"] == self._pre_vote_round and self._pre_votes:
+            self._add_vote(self._pre_votes, peer, message)
             self._count_pre_votes()
 
     def on_vote(self, peer: str, message: Message) -> None:
@@ -264,13 +256,8 @@ class Elections:
         node = self._node
         if message["term"] > node.term:
             node.step_down(message["term"])
-        elif (
-            message["term"] == node.term
-            and message["ok"]
-            and node.role == CANDIDATE
-            and self._accept_reply(peer, message)
-        ):
-            self._votes.add(peer)
+        elif message["term"] == node.term and message["ok"] and node.role == CANDIDATE:
+            self._add_vote(self._votes, peer, message)
             self._count_votes()
 
     # --- leadership transfer and removal, the receiver's side -------------------------------------

@@ -147,6 +147,7 @@ class Membership:
         return (
             progress.connected
             and progress.mode is Mode.REPLICATE
+            and not progress.in_doubt
             and progress.read_acked >= request.read_round
             and progress.match >= request.commit_index
             and after.names(voter, progress.folder or "")

@@ -160,6 +160,17 @@ class NodeState(SyncObj, ABC):
     def is_majority(self, voters: set[str]) -> bool:
         return len(voters.intersection(self.configuration.voters)) >= self.configuration.quorum
 
+    def unanimity_suffices(self) -> bool:
+        """Return whether all voters together know every term, even if some folders are in doubt.
+
+        A voter whose removal is not committed may be the only one that remembers a later leader.
+        """
+        voters = self.configuration.voters
+        if len(voters) == 1 or self.configuration_index <= self.commit_index:
+            return True
+        _, before = self.journal.configuration_at(self.configuration_index - 1)
+        return bool(before.voters) and set(before.voters).issubset(voters)
+
     # --- helpers ----------------------------------------------------------------------------------
 
     def election_timeout(self) -> float:

@@ -39,12 +39,11 @@ class ReadRounds:
         """
         return bool(self.waiting) and self.answers - self.waiting[0][3] >= count
 
-    def start_round(self, commit_index: int) -> int:
+    def start_round(self, commit_index: int) -> None:
         """Start a round for the gathered reads. All later append messages must carry its number."""
         self.round += 1
         self.waiting.append((self.round, commit_index, self.gathering, self.answers))
         self.gathering = []
-        return self.round
 
     def confirm(self, confirmed_round: int) -> list[tuple[int, list[ReadDone]]]:
         """Return (read point, reads) for the rounds up to the one that a majority has confirmed."""

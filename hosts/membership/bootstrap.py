@@ -222,10 +222,17 @@ class Bootstrap:
         away, lost = self._missing_voters()
         present = set(configuration.voters) - {*away, *lost}
         copied = sorted(present.intersection(copies))
-        if not copied or not (away or lost) or len(present) - len(copied) >= configuration.quorum:
+        if not copied or len(present) - len(copied) >= configuration.quorum:
             return None
         names = ", ".join(copied)
         subject = f"folders of {names} are copies" if copied[1:] else f"folder of {names} is a copy"
+        if not (away or lost):
+            if self._driver.node.unanimity_suffices():
+                return None
+            return (
+                f"the data {subject}, and a voter whose removal is not committed may hold later "
+                "writes. Run `quorate recover` on the newest folder, which may be that voter's"
+            )
         return (
             f"the data {subject} and may lack acknowledged writes, so an election needs all voters "
             f"or {configuration.quorum} with their original folders. Start "
