@@ -31,8 +31,11 @@ def reunite_with_deposed_leader(hosts, is_removing=False):
     if is_removing:
         node = hosts[leader].driver.node
         node.membership.change_members(Change("remove", witnesses[0]), lambda error: None)
-        while node.configuration.is_voter(witnesses[0]):
+        for _ in range(10_000):  # in steps so short that the entry reaches no other host
+            if not node.configuration.is_voter(witnesses[0]):
+                break
             world.go(0.0001)
+        assert not node.configuration.is_voter(witnesses[0])
         world.network.drop_in_flight(leader)
     world.machines[leader].pause()
     world.network.block_all(world.network.of(leader), 0)
