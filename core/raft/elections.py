@@ -11,6 +11,7 @@ Invariants:
 - Each member has one vote per term, counted by identity. A lost reply is repeated.
 - A vote counts only from the data folder that the configuration names. A vote from a folder that
   may have lost data ("in doubt") counts only if all voters agree, because no voter knows more.
+  That does not hold while the removal of a voter is uncommitted.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from quorate.core.raft.node_state import CANDIDATE, FOLLOWER, LEADER, NodeState
 DEFER_S = 60.0
 """How long a host that was found to be slow lets the others campaign first."""
 
-Tally = dict[str, bool]
+DoubtByVoter = dict[str, bool]
 """For each host that granted its vote, whether its folder is in doubt."""
 
 
@@ -37,8 +38,8 @@ class Elections:
         self.peers_in_doubt: set[str] = set()
         """Voters that reported a possibly outdated folder since the last leader was known."""
         self._pre_vote_round = 0
-        self._pre_votes: Tally = {}
-        self._votes: Tally = {}
+        self._pre_votes: DoubtByVoter = {}
+        self._votes: DoubtByVoter = {}
         self._transfer_campaign = False
         self._excused_at = -1e9
         """The value of `heard_at` when this host last extended its timeout because of a stall."""
@@ -154,16 +155,16 @@ class Elections:
                     },
                 )
 
-    def _own_vote(self) -> Tally:
+    def _own_vote(self) -> DoubtByVoter:
         return {self._node.host_id: bool(self._node.journal.doubt)}
 
-    def _is_elected_by(self, votes: Tally) -> bool:
+    def _is_elected_by(self, votes: DoubtByVoter) -> bool:
         node = self._node
         trusted = {voter for voter, in_doubt in votes.items() if not in_doubt}
         is_unanimous = all(voter in votes for voter in node.configuration.voters)
         return node.is_majority(trusted) or (is_unanimous and node.unanimity_suffices())
 
-    def _add_vote(self, votes: Tally, peer: str, reply: Message) -> None:
+    def _add_vote(self, votes: DoubtByVoter, peer: str, reply: Message) -> None:
         """Record a granted vote, if it comes from the voter's configured folder."""
         if self._node.configuration.names(peer, reply.get("folder", "")):
             votes[peer] = reply.get("doubt", False)

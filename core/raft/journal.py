@@ -307,7 +307,7 @@ class Journal(PySyncObjJournal):
             self.term_seq = self.staged_seq
 
     def touch(self) -> None:
-        """Stage a write that changes nothing, to measure the disk."""
+        """Stage a write without entries, to store the commit index or to measure the disk."""
         self._stage_hard()
 
     def bootstrap(self, configuration: Configuration) -> None:

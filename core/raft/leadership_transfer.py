@@ -56,7 +56,7 @@ class LeadershipTransfer:
             )
             return
         if target is None:
-            target = max(candidates, key=lambda peer: progress[peer].match, default=None)
+            target = max(candidates, key=lambda peer: progress[peer].held, default=None)
         if target is None or target not in candidates:
             why = (
                 f"the leadership cannot go to {target}: no link to it"

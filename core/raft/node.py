@@ -276,7 +276,11 @@ class RaftNode(NodeState):
     def on_applied(self, index: int) -> None:
         """Record an applied entry. A follower is removed once it applies its removal."""
         self.applied_index = index
-        if index == self.configuration_index and self.role != LEADER:
+        if index != self.configuration_index:
+            return
+        if self._may_have_shrunk():
+            self.journal.touch()  # after a crash, `unanimity_suffices` must know of this commit
+        if self.role != LEADER:
             self.removed = self.removed or self.journal.records_removal(self.host_id, index)
 
     # --- statistics -------------------------------------------------------------------------------

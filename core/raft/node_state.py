@@ -164,12 +164,15 @@ class NodeState(SyncObj, ABC):
         """Return whether all voters together know every term, even if some folders are in doubt.
 
         A voter whose removal is not committed may be the only one that remembers a later leader.
+        The last voter is an exception, because one of two cannot have been elected without it.
         """
-        voters = self.configuration.voters
-        if len(voters) == 1 or self.configuration_index <= self.commit_index:
-            return True
+        is_committed = self.configuration_index <= self.commit_index
+        return is_committed or len(self.configuration.voters) == 1 or not self._may_have_shrunk()
+
+    def _may_have_shrunk(self) -> bool:
+        """Return whether the last change removed a voter, or the earlier voters are unknown."""
         _, before = self.journal.configuration_at(self.configuration_index - 1)
-        return bool(before.voters) and set(before.voters).issubset(voters)
+        return not before.voters or not set(before.voters).issubset(self.configuration.voters)
 
     # --- helpers ----------------------------------------------------------------------------------
 

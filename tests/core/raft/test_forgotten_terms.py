@@ -5,8 +5,10 @@ import pytest
 from quorate import NoLeader, QuorateError
 from quorate.core.raft.follower import Follower
 from quorate.core.raft.leader import Leadership
+from quorate.core.raft.leadership_transfer import LeadershipTransfer
 from quorate.core.raft.members import Change
 from quorate.core.raft.membership import Membership
+from quorate.core.raft.node import RaftNode
 from quorate.core.raft.node_state import LEADER, NodeState
 from tests.chaos.virtual.rollbacks import Hosts
 from tests.core.raft.mutation import edit_method
@@ -152,3 +154,43 @@ def test_a_vote_keeps_its_doubt_when_the_candidate_times_out(in_doubt):
         hosts.world.go(5)
         node.elections.on_vote_reply("c", {**vote, "folder": folders["c"], "doubt": False})
         assert (node.role == LEADER) != in_doubt
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_a_committed_removal_is_remembered_after_a_crash(has_bug, monkeypatch):
+    def elects_a_leader(seed):
+        with Hosts(3, seed) as hosts:
+            world, errors = hosts.world, []
+            world.go(3)
+            leader = world.leader().id
+            removed, follower = hosts.names.replace(leader, "")
+            hosts.call(leader, lambda host: host.kv.put("key", 1))
+            world.go(0.2)
+            hosts[leader].driver.change_members(Change("remove", removed), errors.append)
+            assert world.go_until(lambda: errors == [None], 5)
+            hosts.stop(removed)
+            world.go(0.1)
+            hosts.stop([leader, follower])
+            hosts.start(follower, restored=True)
+            hosts.start(leader)
+            return world.go_until(lambda: world.leader() is not None, 10)
+
+    if has_bug:
+        edit_method(monkeypatch, RaftNode, "on_applied", "self.journal.touch()", "pass")
+    assert all(map(elects_a_leader, range(1, 9))) != has_bug
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_the_default_successor_is_not_in_doubt(has_bug, monkeypatch):
+    if has_bug:
+        edit_method(monkeypatch, LeadershipTransfer, "start", ".held", ".match")
+    monkeypatch.setattr(Follower, "end_doubt", lambda follower: None)
+    with Hosts(3) as hosts:
+        leader = hosts.world.leader().id
+        restored, trusted = hosts.names.replace(leader, "")
+        hosts.stop(restored)
+        hosts.start(restored, restored=True)
+        hosts.world.go(2)
+        transfer = hosts[leader].driver.node.transfer
+        transfer.start(None, lambda error: None)
+        assert transfer.target == (restored if has_bug else trusted)
