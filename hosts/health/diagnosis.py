@@ -414,7 +414,7 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
 
 
 def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
-    last = len(_able(found)) == len(found.voters) // 2 + 1
+    last = found.leader is not None and len(_able(found)) == len(found.voters) // 2 + 1
     for host in found.absent:
         risk = "losing one more voter stops the cluster" if last and host in found.voters else ""
         heard = [one for one in found.reports if found.reaches(host, one)]

@@ -280,6 +280,8 @@ class LocalRuns(Deliveries):
         for activation in [activation for activation in self._of if activation.name in agents]:
             self.on_gone(activation)
         remedy = "To give steps more time, raise drain_timeout_s, or the timeout of a drain or move"
+        if self._context.cut_off():
+            remedy = "Its result could not have been saved, because no majority is reachable"
         for job, runner in steps:
             self._context.on_problem(
                 f"{runner.describe(job)} was interrupted and will start again, because {why}. "

@@ -33,7 +33,8 @@ def test_a_restored_folder_waits_and_every_host_says_why(caplog):
             for call in (lambda host: host.kv.get("balance"), lambda host: host.kv.put("k", 1)):
                 with pytest.raises(NoLeader, match=r"folder of b is a copy.*Start a with"):
                     hosts.call(name, call)
-            problem = hosts.call(name, lambda host: host.health()).problems[0]
+            problem, absence = hosts.call(name, lambda host: host.health()).problems[:2]
+            assert absence.kind == "down" and "one more voter" not in absence.text
             assert problem.kind == "no_leader" and "folder of b is a copy" in problem.text
             assert "Start a" in problem.remedy and "quorate recover" in problem.remedy
             assert caplog.text.count(f"host {name}: no leader can be elected: the data") == 1

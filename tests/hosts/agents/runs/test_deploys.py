@@ -314,6 +314,17 @@ async def test_a_step_that_outlasts_the_limit_is_interrupted_visibly(hosts, capl
         assert "was interrupted" in entry["failed_attempts"][0]["error"]
         (warning,) = warnings_of(caplog)
         assert "step 's0' of run 'order' was interrupted" in warning
+        assert "raise drain_timeout_s" in warning
+
+
+async def test_an_interruption_without_a_majority_does_not_blame_the_limit(caplog):
+    async with shop_on_a() as (cluster, host, shop):
+        await host.runs.start(shop.steps("s", 20))
+        await started("s0")
+        await asyncio.gather(cluster.stop_host("b"), cluster.stop_host("c"))
+        await cluster.stop_host("a")
+        (warning,) = (text for text in warnings_of(caplog) if "was interrupted" in text)
+        assert "no majority" in warning and "drain_timeout_s" not in warning
 
 
 async def test_an_interruption_uses_up_no_attempt():
