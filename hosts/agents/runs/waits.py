@@ -169,16 +169,19 @@ class Waits:
         wait = Wait(request, self._now(), self._journal.now_ms())
         self._number = wait.number = self._number + 1
         self.open[wait], self.needs_poll = None, True
-        if request.seconds is not None:
-            self._by_clock.add(wait.over_at, wait)
-        if request.seconds is not None and request.kind != "timer":
-            self._by_cluster_time.add(wait.until_ms + REPORT_DELAY_MS, wait)
-        if not wait.is_recorded:
-            self._to_record.add(wait.record_at, wait)
+        self._schedule(wait)
         if request.kind == "receive":
             self._receivers.setdefault(request.of, OrderedDict())[wait] = None
             self._changed_names[request.of] = None
         return wait
+
+    def _schedule(self, wait: Wait) -> None:
+        if wait.request.seconds is not None:
+            self._by_clock.add(wait.over_at, wait)
+        if wait.request.seconds is not None and wait.request.kind != "timer":
+            self._by_cluster_time.add(wait.until_ms + REPORT_DELAY_MS, wait)
+        if not wait.is_recorded:
+            self._to_record.add(wait.record_at, wait)
 
     def remove(self, wait: Wait) -> None:
         """Forget a wait that has ended or was cancelled."""
@@ -199,11 +202,7 @@ class Waits:
         """Let a `receive` go on waiting, because an earlier one took its message."""
         wait.is_queued = False
         self.offer(wait.request.of)
-        if wait.request.seconds is not None:  # `poll` may have skipped it while it was queued
-            self._by_clock.add(wait.over_at, wait)
-            self._by_cluster_time.add(wait.until_ms + REPORT_DELAY_MS, wait)
-        if not wait.is_recorded:
-            self._to_record.add(wait.record_at, wait)
+        self._schedule(wait)  # `poll` may have skipped it while it was queued
 
     def on_messages(self, keys: Iterable[str] | None) -> None:
         """Messages were stored under these keys, or with None under unknown ones."""

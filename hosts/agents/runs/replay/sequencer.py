@@ -117,6 +117,12 @@ class Sequencer:
             self._scheduled = True
             self._loop.call_soon(self._pump, context=self._context)
 
+    def restart_held_waits(self) -> None:
+        """Give the waits that were held back for a move their full time, as the next host would."""
+        for request in self._new.keys() - self._history.deferred:
+            request.asked_at = self._now()
+        self.wake()
+
     def cancel(self) -> None:
         """Cancel the body, at the recorded point or after the results that it has."""
         if self._cancellation is None:

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections import Counter
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 
 import pytest
 
@@ -11,6 +11,7 @@ import quorate
 from quorate.chaos.mutants.routine import MUTANTS
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_virtual
+from quorate.hosts.agents.runs.replay.sequencer import Sequencer
 from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 
@@ -230,6 +231,25 @@ async def test_a_step_that_is_held_back_keeps_its_whole_timeout():
         await cluster.stop_host("a")
         await run
         assert starts()["limited"] == 1
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+@pytest.mark.parametrize("hosts", [3, 5])
+async def test_a_step_keeps_its_whole_timeout_after_a_failed_move(hosts, has_bug, monkeypatch):
+    if has_bug:
+        monkeypatch.setattr(Sequencer, "restart_held_waits", Sequencer.wake)
+    async with shop_on_a(hosts) as (_, host, shop):
+        await host.runs.start(shop.steps("slow", 6))
+        run = await host.runs.start(shop.with_timeout())
+        await started("quick")
+        moving = asyncio.create_task(host.agents.move("shop", "b"))
+        await pause(2)
+        await host.agents.drain("b")
+        with pytest.raises(quorate.Refused):
+            await moving
+        with pytest.raises(TimeoutError) if has_bug else nullcontext():
+            await run
+        assert has_bug or STARTS.count(("limited", "a")) == 1
 
 
 async def test_a_run_inside_a_timeout_continues_while_another_step_delays_the_move():
