@@ -105,6 +105,7 @@ class Inbox:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a batch of envelopes. Raises `ProtocolError` if it is malformed."""
+        self._outbox.on_heard(peer)
         batch, data = message.get("b"), message.get("z")
         try:
             if type(data) is bytes:
@@ -327,8 +328,7 @@ class Inbox:
         self.forwards.put(name, host, epoch, former.epoch, self._clock() + FORWARD_S)
         for message in messages:
             self._hand_on(name, host, epoch, message)
-        for parts in self._flushes.pop(name, ()):
-            self._on_flush(parts)
+        self.answer_flushes(name)
 
     def _hand_on(self, name: str, host: str, epoch: int, message: Message) -> None:
         """Forward a message that the moved agent had not started."""
@@ -346,8 +346,8 @@ class Inbox:
         else:
             self._calls.router.send_to(name, host, epoch, message)
 
-    def stays(self, name: str) -> None:
-        """Answer the flushes that waited for a move that was abandoned."""
+    def answer_flushes(self, name: str) -> None:
+        """Answer the flushes that waited for an agent's move to end."""
         for parts in self._flushes.pop(name, ()):
             self._on_flush(parts)
 
@@ -358,7 +358,7 @@ class Inbox:
 
     def _check_flushes(self) -> None:
         for name in list(self._flushes):
-            self.stays(name)
+            self.answer_flushes(name)
 
     def _forward(self, origin: str, parts: wire.Envelope, hops: int, host: str) -> None:
         if hops >= wire.HOPS_MAX:

@@ -3,7 +3,8 @@
 Invariants: envelopes for one peer are sent in the order in which they were added. If a request
 certainly was not sent, its sender is notified, in the same order. Replies and forwarded messages
 are buffered while the connection is full, and nothing overtakes them. A reply that does not fit in
-that buffer is replaced by an error.
+that buffer is replaced by an error. Replies also wait there briefly if the peer has reconnected to
+this host, but this host not yet to the peer.
 
 Large batches for distant hosts are compressed. An envelope that exceeds a batch travels in the bulk
 lane, so that it does not delay Raft heartbeats and appends.
@@ -80,13 +81,11 @@ SENT_AGAIN: Final = frozenset((wire.ASK, wire.TELL, wire.PIECE))
 KEPT_BYTES_MAX: Final = WAITING_BYTES_MAX
 """The buffer limit for one peer. An empty buffer accepts one envelope of any size."""
 AGAIN_S: Final = 0.05
+RECONNECT_S: Final = 2.0
+"""How long after a peer's message its replies wait for the link in the other direction."""
 
 
-def _nothing() -> None:
-    return None
-
-
-def _unread(envelope: wire.Envelope) -> None:
+def _nothing(*_: object) -> None:
     return None
 
 
@@ -100,12 +99,13 @@ class Outbox:
         self._call_soon = context.loop.call_soon
         self._send = context.send
         self._host_id = context.host_id
-        self.to_self: Callable[[wire.Envelope], None] = _unread
+        self.to_self: Callable[[wire.Envelope], None] = _nothing
         """Receives the envelopes that are addressed to this host."""
         self._waiting: dict[str, list[Row]] = {}
         self._buffered: dict[str, list[Row]] = {}
         """The envelopes that wait until their connection has room."""
         self._buffered_bytes: dict[str, int] = {}
+        self._link_due_at: dict[str, float] = {}
         self._in_bulk: set[str] = set()
         """The peers whose last batch went into the bulk lane."""
         self.congested: dict[str, LinkBacklog] = {}
@@ -126,6 +126,11 @@ class Outbox:
             and (context.rtt_s(host) or 0.0) >= FAR_S
             and self._speaks(host) >= 2
         }
+
+    def on_heard(self, peer: str) -> None:
+        """Expect the link to a peer to come up soon, because a message from it has arrived."""
+        if not self._context.is_up(peer):
+            self._link_due_at[peer] = self._context.group.clock.monotonic() + RECONNECT_S
 
     def add(self, peer: str, envelope: wire.Envelope, unsent: Unsent = _nothing) -> None:
         """Add an envelope to the peer's batch. `unsent()` is called if it cannot be sent."""
@@ -151,7 +156,7 @@ class Outbox:
             self._send_all(peer, rows)
         self._context.flush()
         for peer in by_peer:
-            if peer not in self.congested and self._queued_bytes(peer):
+            if peer not in self.congested and self.is_busy(peer):
                 self.congested[peer] = LinkBacklog(
                     peer, partial(self._queued_bytes, peer), self.links
                 )
@@ -166,7 +171,7 @@ class Outbox:
 
     def is_busy(self, peer: str) -> bool:
         """Return whether the link to a peer works and has a backlog."""
-        return self._context.is_up(peer) and self._queued_bytes(peer) > 0
+        return self._queued_bytes(peer) > 0 and self._context.is_up(peer)
 
     def _queued_bytes(self, peer: str) -> int:
         queued_bytes = self._context.queued_bytes
@@ -215,31 +220,23 @@ class Outbox:
 
     def _buffer_or_fail(self, peer: str, row: Row) -> None:
         envelope, unsent = row
-        # a peer sees a broken link itself
-        if envelope[0] in SENT_AGAIN or not self._context.is_up(peer):
+        # A peer notices a link that breaks, but not one that was down when it sent its ask.
+        is_link_due = self._context.group.clock.monotonic() < self._link_due_at.get(peer, 0.0)
+        may_wait = self._context.is_up(peer) or (is_link_due and unsent is _nothing)
+        if envelope[0] in SENT_AGAIN or not may_wait:
             unsent()
             return
         size_bytes = self._buffered_bytes.get(peer, 0) + _size(envelope) + MESSAGE_BYTES
         if size_bytes > KEPT_BYTES_MAX and peer in self._buffered:
             if envelope[0] == wire.REPLY:
-                self._report_unsent(peer, envelope[1])
+                text = "the method has finished, but its reply was dropped on a full connection"
+                self.fail_urgently(peer, envelope[1], OutcomeUnknown(text))
             unsent()
             return
         self._buffered_bytes[peer] = size_bytes
-        buffered = self._buffered.get(peer)
-        if buffered is None:
-            self._buffered[peer] = [row]
+        if peer not in self._buffered:
             self._context.loop.call_later(AGAIN_S, self._send_buffered, peer)
-        else:
-            buffered.append(row)
-
-    def _report_unsent(self, peer: str, id_: int) -> None:
-        """Tell the caller that its reply was dropped."""
-        text = (
-            "the method has finished, but its reply was dropped because the connection from its "
-            "host was full"
-        )
-        self.fail_urgently(peer, id_, OutcomeUnknown(text))
+        self._buffered.setdefault(peer, []).append(row)
 
     def fail_urgently(self, peer: str, id_: int, error: QuorateError) -> None:
         """Fail a peer's ask with a small message that overtakes the backlog, if possible."""

@@ -364,7 +364,7 @@ class MigrationSource:
                 activation.become(LifecycleEvent.STAYS)
             activation.take_back()
             activation.resume()
-        self.inbox.stays(name)
+        self.inbox.answer_flushes(name)
         self._spawn(self._tell_forget(to, name, record.life))
 
     async def _tell_forget(self, to: str, name: str, life: int) -> None:
