@@ -118,9 +118,10 @@ class Sequencer:
             self._loop.call_soon(self._pump, context=self._context)
 
     def restart_held_waits(self) -> None:
-        """Give the waits that were held back for a move their full time, as the next host would."""
-        for request in self._new.keys() - self._history.deferred:
-            request.asked_at = self._now()
+        """Give waits that were held back for a move their full time, if they may limit a step."""
+        if any(request.kind in ("step", "timer") and not request.is_sleep for request in self._new):
+            for request in self._new.keys() - self._history.deferred:
+                request.asked_at = self._now()
         self.wake()
 
     def cancel(self) -> None:

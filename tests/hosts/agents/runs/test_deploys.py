@@ -43,6 +43,14 @@ def now():
     return asyncio.get_running_loop().time()
 
 
+async def fail_a_move(host):
+    moving = asyncio.create_task(host.agents.move("shop", "b"))
+    await pause(1)
+    await host.agents.drain("b")
+    with pytest.raises(quorate.Refused):
+        await moving
+
+
 def warnings_of(caplog):
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
@@ -72,6 +80,11 @@ class Shop(quorate.Agent):
     async def with_timeout(self):
         await self._step("quick", 1)
         await asyncio.wait_for(self._step("limited", 1), 2)
+
+    @quorate.durable
+    async def with_sleep(self, is_durable):
+        await self._step("quick", 1)
+        await (quorate if is_durable else asyncio).sleep(5)
 
     @quorate.durable
     async def within_timeout(self):
@@ -242,14 +255,22 @@ async def test_a_step_keeps_its_whole_timeout_after_a_failed_move(hosts, has_bug
         await host.runs.start(shop.steps("slow", 6))
         run = await host.runs.start(shop.with_timeout())
         await started("quick")
-        moving = asyncio.create_task(host.agents.move("shop", "b"))
-        await pause(2)
-        await host.agents.drain("b")
-        with pytest.raises(quorate.Refused):
-            await moving
+        await fail_a_move(host)
         with pytest.raises(TimeoutError) if has_bug else nullcontext():
             await run
         assert has_bug or STARTS.count(("limited", "a")) == 1
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+async def test_a_failed_move_does_not_prolong_a_sleep(is_durable):
+    async with shop_on_a() as (_, host, shop):
+        await host.runs.start(shop.steps("slow", 5))
+        run = await host.runs.start(shop.with_sleep(is_durable))
+        await started("quick")
+        began = now()
+        await fail_a_move(host)
+        await run
+        assert 5.9 < now() - began < 7
 
 
 async def test_a_run_inside_a_timeout_continues_while_another_step_delays_the_move():
@@ -363,11 +384,7 @@ async def test_steps_continue_on_the_old_host_after_a_failed_move():
     async with shop_on_a() as (_, host, shop):
         run = await host.runs.start(shop.steps("s", 5, 1))
         await started("s0")
-        moving = asyncio.create_task(host.agents.move("shop", "b"))
-        await pause(1)
-        await host.agents.drain("b")
-        with pytest.raises(quorate.Refused):
-            await moving
+        await fail_a_move(host)
         await run
         assert STARTS == [("s0", "a"), ("s1", "a")]
 
