@@ -261,10 +261,12 @@ class AgentEngine:
     def on_peer(self, peer: str, *, up: bool) -> None:
         if not up:
             self.parts.outbox.far.discard(peer)
+            self.parts.outbox.expect_link(peer)
             self.parts.hosts.on_peer_down(peer)
             self.parts.calls.on_peer_down(peer)
             self.parts.deadlines.on_peer_down(peer)
         else:
+            self.parts.outbox.send_buffered(peer)
             self.parts.calls.router.check_again()
             self.parts.hosts.changed.notify()
         self.parts.placement.on_peer(peer, up=up)

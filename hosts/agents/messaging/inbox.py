@@ -105,7 +105,7 @@ class Inbox:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a batch of envelopes. Raises `ProtocolError` if it is malformed."""
-        self._outbox.on_heard(peer)
+        self._outbox.expect_link(peer)
         batch, data = message.get("b"), message.get("z")
         try:
             if type(data) is bytes:
@@ -251,11 +251,10 @@ class Inbox:
             epoch = error.epoch
         if elsewhere:
             self._gave_back(origin, parts[2], parts[1])
-        if parts[0] == wire.TELL:
-            if elsewhere:
-                self._return(origin, host, epoch, parts)
-            else:
-                self._on_dead(parts[2], self._message(origin, parts, 0), str(error))
+        if parts[0] == wire.TELL and elsewhere:
+            self._return(origin, host, epoch, parts)
+        elif parts[0] == wire.TELL:
+            self._on_dead(parts[2], self._message(origin, parts, 0), str(error))
         elif elsewhere:
             self._outbox.add(origin, [wire.MOVED, parts[1], host, epoch])
         else:

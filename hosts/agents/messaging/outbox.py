@@ -3,8 +3,8 @@
 Invariants: envelopes for one peer are sent in the order in which they were added. If a request
 certainly was not sent, its sender is notified, in the same order. Replies and forwarded messages
 are buffered while the connection is full, and nothing overtakes them. A reply that does not fit in
-that buffer is replaced by an error. Replies also wait there briefly if the peer has reconnected to
-this host, but this host not yet to the peer.
+that buffer is replaced by an error. Replies also wait there briefly for a link that is down,
+because the link in the other direction may be up, and the caller then notices nothing.
 
 Large batches for distant hosts are compressed. An envelope that exceeds a batch travels in the bulk
 lane, so that it does not delay Raft heartbeats and appends.
@@ -82,7 +82,7 @@ KEPT_BYTES_MAX: Final = WAITING_BYTES_MAX
 """The buffer limit for one peer. An empty buffer accepts one envelope of any size."""
 AGAIN_S: Final = 0.05
 RECONNECT_S: Final = 2.0
-"""How long after a peer's message its replies wait for the link in the other direction."""
+"""How long a link is expected back after it broke, or after the peer's last message."""
 
 
 def _nothing(*_: object) -> None:
@@ -103,9 +103,9 @@ class Outbox:
         """Receives the envelopes that are addressed to this host."""
         self._waiting: dict[str, list[Row]] = {}
         self._buffered: dict[str, list[Row]] = {}
-        """The envelopes that wait until their connection has room."""
+        """The envelopes that wait until their connection is up and has room."""
         self._buffered_bytes: dict[str, int] = {}
-        self._link_due_at: dict[str, float] = {}
+        self._expected_until: dict[str, float] = {}
         self._in_bulk: set[str] = set()
         """The peers whose last batch went into the bulk lane."""
         self.congested: dict[str, LinkBacklog] = {}
@@ -127,10 +127,10 @@ class Outbox:
             and self._speaks(host) >= 2
         }
 
-    def on_heard(self, peer: str) -> None:
-        """Expect the link to a peer to come up soon, because a message from it has arrived."""
+    def expect_link(self, peer: str) -> None:
+        """Keep the replies to a peer for `RECONNECT_S`, if the link to it is down."""
         if not self._context.is_up(peer):
-            self._link_due_at[peer] = self._context.group.clock.monotonic() + RECONNECT_S
+            self._expected_until[peer] = self._context.group.clock.monotonic() + RECONNECT_S
 
     def add(self, peer: str, envelope: wire.Envelope, unsent: Unsent = _nothing) -> None:
         """Add an envelope to the peer's batch. `unsent()` is called if it cannot be sent."""
@@ -153,7 +153,7 @@ class Outbox:
         if self.congested:
             self._measure(by_peer)
         for peer, rows in by_peer.items():
-            self._send_all(peer, rows)
+            self.unsent += self._send_all(peer, rows)
         self._context.flush()
         for peer in by_peer:
             if peer not in self.congested and self.is_busy(peer):
@@ -178,15 +178,16 @@ class Outbox:
         bulk_bytes = queued_bytes(peer, Lane.BULK) if peer in self._in_bulk else 0
         return queued_bytes(peer, Lane.CALLS) + bulk_bytes + self._buffered_bytes.get(peer, 0)
 
-    def _send_all(self, peer: str, rows: list[Row]) -> None:
+    def _send_all(self, peer: str, rows: list[Row]) -> int:
+        """Return the number of rows that the link did not take."""
         for start, stop in _batch_ranges(rows):
             batch = rows[start:stop]
             # While replies are buffered, a later batch must not overtake them.
             if (self._buffered and peer in self._buffered) or not self._try_send(peer, batch):
-                self.unsent += len(rows) - start
                 for row in rows[start:]:  # a smaller batch might fit, and overtake this one
                     self._buffer_or_fail(peer, row)
-                return
+                return len(rows) - start
+        return 0
 
     def _try_send(self, peer: str, rows: list[Row]) -> bool:
         message: dict[str, Any] = {"type": wire.TYPE, "b": [envelope for envelope, _ in rows]}
@@ -220,9 +221,9 @@ class Outbox:
 
     def _buffer_or_fail(self, peer: str, row: Row) -> None:
         envelope, unsent = row
-        # A peer notices a link that breaks, but not one that was down when it sent its ask.
-        is_link_due = self._context.group.clock.monotonic() < self._link_due_at.get(peer, 0.0)
-        may_wait = self._context.is_up(peer) or (is_link_due and unsent is _nothing)
+        is_expected = self._context.group.clock.monotonic() < self._expected_until.get(peer, 0.0)
+        # An envelope with a callback is rerouted or reported instead of waiting for the link.
+        may_wait = self._context.is_up(peer) or (is_expected and unsent is _nothing)
         if envelope[0] in SENT_AGAIN or not may_wait:
             unsent()
             return
@@ -235,7 +236,7 @@ class Outbox:
             return
         self._buffered_bytes[peer] = size_bytes
         if peer not in self._buffered:
-            self._context.loop.call_later(AGAIN_S, self._send_buffered, peer)
+            self._context.loop.call_later(AGAIN_S, self.send_buffered, peer)
         self._buffered.setdefault(peer, []).append(row)
 
     def fail_urgently(self, peer: str, id_: int, error: QuorateError) -> None:
@@ -244,9 +245,11 @@ class Outbox:
         with suppress(QuorateError):
             self._send(peer, {"type": wire.TYPE, "b": [envelope]}, Lane.URGENT)
 
-    def _send_buffered(self, peer: str) -> None:
-        del self._buffered_bytes[peer]
-        self._send_all(peer, self._buffered.pop(peer))
+    def send_buffered(self, peer: str) -> None:
+        """Send the envelopes that wait for the link to a peer, as far as it takes them."""
+        if rows := self._buffered.pop(peer, None):
+            del self._buffered_bytes[peer]
+            self._send_all(peer, rows)
 
     def statistics(self) -> dict[str, object]:
         return {

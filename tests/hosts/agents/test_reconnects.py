@@ -12,7 +12,8 @@ from tests.hosts.agents.runs.hosts import pause
 
 
 class Echo(quorate.Agent):
-    async def echo(self, value):
+    async def echo(self, value, seconds=0):
+        await pause(seconds)
         if value < 0:
             raise ValueError(value)
         return value
@@ -20,6 +21,11 @@ class Echo(quorate.Agent):
     async def count(self, stop):
         for number in range(stop):
             yield number
+
+
+def silence_b(cluster):
+    network = cluster.world.network
+    network.block_all([link for link in network.of("b") if link.source == "b"], 0)
 
 
 @asynccontextmanager
@@ -31,8 +37,7 @@ async def without_return_link(hosts):
         await pause(1)
         agent = await cluster.hosts["a"].agents.start(Echo, "echo", hints={"host": "b"})
         assert await agent.echo(0) == 0
-        network = cluster.world.network
-        network.block_all([link for link in network.of("b") if link.source == "b"], 0)
+        silence_b(cluster)
         await pause(0.01)
         yield cluster, agent
 
@@ -41,7 +46,7 @@ async def without_return_link(hosts):
 @pytest.mark.parametrize("hosts", [3, 5])
 async def test_results_and_errors_wait_for_the_link(hosts, has_bug, monkeypatch):
     if has_bug:
-        monkeypatch.setattr(Outbox, "on_heard", lambda outbox, peer: None)
+        monkeypatch.setattr(Outbox, "expect_link", lambda outbox, peer: None)
     async with without_return_link(hosts) as (cluster, agent):
         answers = asyncio.gather(*map(agent.echo, range(-1, 50)), return_exceptions=True)
         await pause(0.1)
@@ -51,6 +56,31 @@ async def test_results_and_errors_wait_for_the_link(hosts, has_bug, monkeypatch)
             assert all(isinstance(answer, quorate.OutcomeUnknown) for answer in (error, *results))
         else:
             assert isinstance(error, ValueError) and results == list(range(50))
+
+
+async def test_a_reply_survives_a_link_that_breaks_during_the_turn():
+    async with without_return_link(3) as (cluster, agent):
+        cluster.world.network.heal()
+        await pause(2 * RECONNECT_S)
+        answer = asyncio.ensure_future(agent.echo(1, 0.2))
+        await pause(0.1)
+        silence_b(cluster)
+        await pause(0.2)
+        cluster.world.network.heal()
+        assert await answer == 1
+
+
+async def test_waiting_replies_do_not_make_the_new_link_look_full():
+    async with without_return_link(3) as (cluster, agent):
+        runtime = cluster.hosts["b"].runtime
+        answer = asyncio.ensure_future(agent.echo(1))
+        await pause(0.1)
+        cluster.world.network.heal()
+        async with asyncio.timeout(RECONNECT_S):
+            while not runtime.relay.is_up("a"):
+                await pause(0.001)
+        assert not runtime.agents.parts.outbox.is_busy("a")
+        assert await answer == 1
 
 
 async def test_a_stream_waits_for_the_link():
@@ -72,7 +102,7 @@ async def test_replies_are_discarded_if_the_link_stays_down():
         await pause(0.1)
         assert outbox._buffered and not outbox.congested
         await pause(RECONNECT_S)
-        assert not outbox._buffered
+        assert not outbox._buffered and outbox.unsent == 1
         with pytest.raises(quorate.OutcomeUnknown):
             await answer
         cluster.world.network.heal()
