@@ -31,9 +31,8 @@ PHASES = [phase for phase in Phase if phase is not Phase.explain]
 settings.register_profile("same", derandomize=True, database=None, deadline=None, phases=PHASES)
 settings.register_profile("soak", deadline=None, print_blob=True, phases=PHASES)
 settings.load_profile("soak" if os.environ.get("QUORATE_SOAK") == "1" else "same")
-if os.environ.get("QUORATE_SOAK") != "1":
-    # It also draws the constants of loaded modules, and those depend on what a worker ran before.
-    providers._get_local_constants = lambda: providers._local_constants
+# It also draws the constants of loaded modules, and those depend on what a worker ran before.
+providers._get_local_constants = lambda: providers._local_constants
 
 fair_time.install()
 tune_interpreter()  # these processes run almost nothing but hosts
