@@ -354,9 +354,10 @@ def test_one_more_host_moves_no_more_than_its_share(number: int, agents: int, sa
 @given(places())
 @settings(max_examples=60, deadline=None)
 def test_every_source_of_a_move_is_among_the_donors(place: Place) -> None:
-    """The shell reads the agents of donors only."""
-    known = set(donors(place.pool, place.counts))
-    assert {move.source for move in place.step()} <= known
+    """The balancer reads only the donors' agents. A move can make a donor for its next round."""
+    for _ in range(8):
+        known = set(donors(place.pool, place.counts, place.levelled))
+        assert {move.source for move in place.step(moves_max=1)} <= known
 
 
 def test_levelling_begins_late_and_ends_early() -> None:
