@@ -102,9 +102,8 @@ class LiveExecutor:
         if self._is_preparing:
             return False
         # Timers are held back too, or a step that has to wait would use up its timeout.
-        return (
-            self._work.may_start(self.sequencer.restart_held_waits) or self._journal.run.cancelled
-        )
+        is_admitted = self._work.may_start(self.sequencer.restart_held_waits)
+        return is_admitted or self._journal.run.cancelled
 
     async def _prepare(self, marks: dict[str, bytes | None], expired_waits: list[Request]) -> None:
         journal = self._journal
