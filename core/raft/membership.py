@@ -296,7 +296,7 @@ class Membership:
     def _forget_removed(self, peer: str) -> None:
         """Stop replicating to a removed host, and discard its progress."""
         if self.farewells.pop(peer, None) is not None:
-            self._leadership.progress.pop(peer, None)
+            self._leadership.untrack(peer)
 
     def _promote_staging(self, now: float) -> None:
         """Make voters of staging members that have caught up."""
