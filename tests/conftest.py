@@ -20,10 +20,9 @@ import signal
 
 import pytest
 from hypothesis import Phase, settings
-from hypothesis.internal.conjecture import providers
 
 from quorate.hosts.settings.interpreter import tune_interpreter
-from tests import async_tests, cpu_times, fair_time, groups, slow_tests
+from tests import async_tests, cpu_times, fair_time, groups, hypothesis_constants, slow_tests
 from tests.loopback import plugin as loopback_plugin
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
@@ -31,8 +30,7 @@ PHASES = [phase for phase in Phase if phase is not Phase.explain]
 settings.register_profile("same", derandomize=True, database=None, deadline=None, phases=PHASES)
 settings.register_profile("soak", deadline=None, print_blob=True, phases=PHASES)
 settings.load_profile("soak" if os.environ.get("QUORATE_SOAK") == "1" else "same")
-# It also draws the constants of loaded modules, and those depend on what a worker ran before.
-providers._get_local_constants = lambda: providers._local_constants
+hypothesis_constants.install()
 
 fair_time.install()
 tune_interpreter()  # these processes run almost nothing but hosts
