@@ -28,6 +28,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results
 from quorate.core.machine.machine import Machine
+from quorate.core.tasks import cancel_and_wait, resolve
 
 BATCH_EVENTS_MAX = 60
 BATCH_BYTES_MAX = 512 * 1024
@@ -222,14 +223,12 @@ class StrongStrand:
             return False
         self.batches += 1
         for one, event in zip(batch, events, strict=True):
-            if not one.done.done():
-                one.done.set_result(NewEvent(event, term, index, False))
+            resolve(one.done, NewEvent(event, term, index, False))
         return True
 
     async def close(self) -> None:
         if self._runner is not None:
-            self._runner.cancel()
-            await asyncio.gather(self._runner, return_exceptions=True)
+            await cancel_and_wait([self._runner])
 
 
 def _end(batch: list[_PendingAppend], error: QuorateError) -> None:

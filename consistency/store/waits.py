@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from quorate.core.clock import Clock
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.deadlines import Deadlines
+from quorate.core.tasks import resolve
 
 MakeFuture = Callable[[], "asyncio.Future[Any]"]
 NEVER = float("inf")
@@ -145,8 +146,7 @@ class ReplicationWaitQueue:
     def end(self) -> None:
         """Resolve all waiting calls with their current result, because the host is stopping."""
         for waiting in self._queue:
-            if not waiting.future.done():
-                waiting.future.set_result(waiting.enough())
+            resolve(waiting.future, waiting.enough())
         self._queue.clear()
 
     def statistics(self) -> dict[str, object]:
@@ -164,8 +164,7 @@ class _Waiter:
         self.bucket: dict[Any, None] | None = None
 
     def on_deadline(self, now: float) -> None:
-        if not self.future.done():
-            self.future.set_result(None)
+        resolve(self.future)
 
 
 class Notifier:
@@ -183,8 +182,7 @@ class Notifier:
         if self._waiters:
             waiters, self._waiters = self._waiters, {}
             for waiter in waiters:
-                if not waiter.future.done():
-                    waiter.future.set_result(None)
+                resolve(waiter.future)
 
     async def wait(self, until: float) -> bool:
         """Wait for a notification. Return False after `until`, or if the notifier is stopped."""

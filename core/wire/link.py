@@ -16,7 +16,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from quorate.core.retry import backoff_s
-from quorate.core.tasks import shield, start_task
+from quorate.core.tasks import cancel_and_wait, shield, start_task
 from quorate.core.wire import outbound
 from quorate.core.wire.address import parse
 from quorate.core.wire.dialler import Resolver
@@ -145,8 +145,7 @@ class Link:
             self._connection.write(b"".join(self.lanes.take(SOCKET_BYTES)))
         task, self._task = self._task, None
         if task is not None:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+            await cancel_and_wait([task])
         await self._resolver.close()
         if self._connection is not None:
             self._connection.close(Refusal(Code.CLOSING, "the host is closing"))

@@ -31,7 +31,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.tasks import resolve, start_task
+from quorate.core.tasks import resolve, retrieve_error, start_task
 from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
@@ -254,9 +254,7 @@ class Activation:
         if self._arrivals is not None:
             self._arrivals.append(message)
             resolve(self._still)
-        wake = self._wake
-        if wake is not None and not wake.done():
-            wake.set_result(None)
+        resolve(self._wake)
 
     def _reenter(self, message: Message) -> bool:
         """Handle an ask that returned to an agent in its own call chain.
@@ -348,8 +346,7 @@ class Activation:
 
     def _work_on(self, pump: asyncio.Task[None]) -> None:
         """Restart the message loop after a method cancelled the agent's own task."""
-        if not pump.cancelled():
-            pump.exception()  # already reported to the caller
+        retrieve_error(pump)  # already reported to the caller
         if self._pump is not pump or self.status in OVER:
             return
         resolve(self._still)

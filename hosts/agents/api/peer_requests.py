@@ -26,6 +26,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.old_releases import OLD_RELEASE, Unsupported
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import OutcomeTracker
+from quorate.core.tasks import resolve
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
 from quorate.hosts.model.lifecycle import Status
@@ -175,11 +176,7 @@ class AgentRpc:
             found["keys"], found["more"] = values, len(names) > len(values)
             found["statistics"] = activation.state.statistics()
 
-        def end(error: BaseException | None) -> None:
-            if not ended.done():
-                ended.set_result(error)
-
-        activation.post(read_state, label="inspect", done=end)
+        activation.post(read_state, label="inspect", done=lambda error: resolve(ended, error))
         error = await ended
         if error is not None:
             raise as_agent_error(error)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.consistency.merkle.ports import AbsorbResult
@@ -21,6 +22,7 @@ from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError, StaleReplica
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
+from quorate.core.tasks import resolve
 from quorate.hosts.agents.state.failover_report import RecoveryReport
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, TURN
@@ -123,12 +125,7 @@ class Recovery:
     async def _join(self, plane: StoreContext, rows: list[Any]) -> str | None:
         """Merge rows and wait for the disk. Returns the reason if they were rejected."""
         done = plane.future()
-
-        def absorbed(outcome: AbsorbResult) -> None:
-            if not done.done():
-                done.set_result(outcome)
-
-        plane.replica.absorb([[STORE, key, wire] for key, wire in rows], absorbed)
+        plane.replica.absorb([[STORE, key, wire] for key, wire in rows], partial(resolve, done))
         outcome: AbsorbResult = await done
         return outcome[3]
 

@@ -27,7 +27,7 @@ from quorate.consistency.versions.context import CausalContext
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, QuorateError, Timeout
 from quorate.core.group.rpc import Reply
-from quorate.core.tasks import start_task
+from quorate.core.tasks import resolve, start_task
 from quorate.hosts.agents.state.keys import STORE
 
 if TYPE_CHECKING:
@@ -118,7 +118,7 @@ class RecoveryRpc:
             for asked, (rows, after) in zip(together, answer, strict=True):
                 asked.rows += [(str(key), wire) for key, wire in rows]
                 if after is None or len(asked.rows) > KEYS_MAX:
-                    _end(asked)
+                    resolve(asked.done, asked.rows)
                 else:
                     asked.after = str(after)
                     again.append(asked)
@@ -213,11 +213,6 @@ def beyond(state: KeyState, vector: Vector) -> bool:
         return True
     context = state.crdt.context
     return any(context.high(actor) > vector.get(actor, 0) for actor in context.spans)
-
-
-def _end(asked: _PendingRequest) -> None:
-    if not asked.done.done():
-        asked.done.set_result(asked.rows)
 
 
 def _fail(asked: _PendingRequest, error: QuorateError) -> None:
