@@ -89,6 +89,7 @@ class Jobs:
         self._gathered: dict[str, Any] | None = None
         self._logged_takes = RepeatFilter()
         self.turn = self._waits.turn
+        self.expect_waiter = self._waits.expect_waiter
         self.workers = Workers(group, self, group.suspects)
         self.old_workers = LegacyWorkers(group, self.workers, self._waits)
 

@@ -150,11 +150,23 @@ class Waits:
         if timer := self._absences.pop(id_, None):
             timer.cancel()
 
+    def expect_waiter(self, queue: str, stage: int, id_: int, within_s: float) -> None:
+        """Treat a waiter as absent unless it asks for jobs or for its turn in time."""
+
+        def on_late() -> None:
+            del self._absences[id_]
+            if not self._group.stopped:
+                self._on_absent(queue, stage, id_)
+
+        self.on_present(id_)  # it has just asked, so an earlier deadline no longer applies
+        self._absences[id_] = self._group.scheduler.call_later(within_s, on_late)
+
     def _on_absent(self, queue: str, stage: int, id_: int) -> None:
-        """Withdraw a standing take, unless its waiter is back soon."""
+        """Withdraw a take that stands on this host, unless its waiter is back soon."""
         waiter = self._group.machine.jobs.waiters(queue, stage).get(id_)
-        is_standing = waiter and waiter.host and self._delivered.get(id_) != waiter.revision
-        if is_standing and id_ not in self._absences:
+        if waiter is None or waiter.host != self._jobs.writes.host:
+            return
+        if self._delivered.get(id_) != waiter.revision and id_ not in self._absences:
             later = self._group.scheduler.call_later
             self._absences[id_] = later(TURN_S, lambda: self._withdraw(queue, stage, id_))
 

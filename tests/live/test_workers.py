@@ -11,9 +11,11 @@ import pytest
 
 import quorate
 from quorate.hosts.admin.rpc import connection
+from quorate.hosts.admin.rpc.queues import SILENT_WORKER_S
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.job_service import Jobs
+from quorate.hosts.queues.waits import Waits
 from tests.hosts.client.cluster_support import (
     PATIENT,
     Line,
@@ -98,7 +100,7 @@ async def test_an_offer_to_a_dead_connection_costs_no_attempt(is_closed):
         async with quorate.connect(line.address, **PATIENT) as client:
             dead = asyncio.create_task(client.queue("q").work(echo, ttl=30 if is_closed else 1))
             await (await queue.put(0))
-            await until_standing(host, 1)
+            await until_waiting(host)
             alive = asyncio.create_task(queue.work(echo))
             await until_standing(host, 2)
             line.back.clear()
@@ -110,6 +112,60 @@ async def test_an_offer_to_a_dead_connection_costs_no_attempt(is_closed):
             line.back.set()
             await end(alive)
             await end(dead)
+
+
+@pytest.mark.parametrize("fault", ["silent", "closed", "closed before the answer"])
+@scenario
+async def test_a_client_that_vanishes_before_it_asks_for_its_turn_loses_it(fault, monkeypatch):
+    exchange = Jobs.exchange
+
+    async def exchange_without_answer(*args):
+        monkeypatch.undo()
+        line.back.clear()
+        jobs = await exchange(*args)
+        if fault == "closed before the answer":
+            await asyncio.Event().wait()
+        return jobs
+
+    async def handle(_):
+        monkeypatch.setattr(Jobs, "exchange", exchange_without_answer)
+
+    async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
+        queue = host.queue("q")
+        async with quorate.connect(line.address, **PATIENT) as client:
+            worker = asyncio.create_task(client.queue("q").work(handle, ttl=30))
+            await (await queue.put(0))
+            await until_standing(host, 1)
+            line.there.clear()
+            if fault != "silent":
+                await line.drop_connections()
+            await asyncio.wait_for(until_standing(host, 0), WAIT_S)
+            job = await queue.put(1)
+            assert (await queue.get(job.id)).status == "waiting"
+            await job.cancel()
+            line.there.set()
+            line.back.set()
+            await end(worker)
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+@scenario
+async def test_an_idle_client_keeps_its_turn(has_moved, monkeypatch):
+    withdrawals = []
+    async with hosts(2) as cluster:
+        host = cluster.hosts["a"]
+        async with quorate.connect(host.admin_address, discover=False, **PATIENT) as client:
+            worker = asyncio.create_task(client.queue("q").work(echo))
+            await (await host.queue("q").put(0))
+            await until_waiting(host)
+            await until_standing(cluster.hosts["b"], 1)
+            monkeypatch.setattr(Waits, "_withdraw", lambda *args: withdrawals.append(args))
+            if has_moved:  # its previous host still expects it
+                (waiter,) = host.machine.jobs.waiters("q", 0)
+                cluster.hosts["b"].runtime.queues.expect_waiter("q", 0, waiter, SILENT_WORKER_S)
+            await asyncio.sleep(2 * SILENT_WORKER_S)  # tidy-ok: nothing may happen
+            assert not withdrawals
+            await end(worker)
 
 
 @scenario

@@ -18,7 +18,7 @@ from quorate.hosts.queues.worker_messages import PutOptions, Report, Turn, View
 from quorate.hosts.user_code.value_validation import check_size
 
 SILENT_WORKER_S: Final = 1.5
-"""A client with an open call sends a pulse twice a second."""
+"""How long an idle worker may send nothing. During a call, it sends a pulse twice a second."""
 
 
 def _jobs(call: Call) -> Jobs:
@@ -99,9 +99,14 @@ async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
 
 async def exchange(call: Call, queue: str, reports: list[Report], take: Take | None) -> Any:
     """Return the jobs taken."""
-    checked = [checked_report(*report) for report in reports]
+    queue, checked = checks.name(queue), [checked_report(*report) for report in reports]
     _check_declared(take.declared if take else None)
-    jobs = await _jobs(call).exchange(call.left_s, checks.name(queue), checked, take)
+    try:
+        jobs = await _jobs(call).exchange(call.left_s, queue, checked, take)
+    finally:
+        # Until the client asks for its turn, it has no open call whose end would show its death.
+        if take and take.count and take.accepts_offers:
+            _jobs(call).expect_waiter(queue, take.stage, take.waiter, SILENT_WORKER_S)
     # A client that polls may disconnect before it has announced that.
     if take and take.count and not take.id and not (take.waiter and call.client.release):
         call.client.observed.asked(queue, take.stage, wait=bool(take.waiter))
