@@ -6,6 +6,7 @@ acknowledged must complete, and no delay or TTL may end early.
 
 import asyncio
 import json
+import math
 import os
 import subprocess
 import sys
@@ -76,9 +77,14 @@ class Deployment:
         return events
 
     async def wait_until_none(self, missing):
-        """Wait until `await missing()` is empty. No process may end meanwhile."""
-        deadline = time.monotonic() + WAIT_S
+        """Wait until `await missing()` is empty. No process may end meanwhile.
+
+        `WAIT_S` limits the time without progress, because a slower machine has a larger backlog.
+        """
+        fewest = deadline = math.inf
         while left := await missing():
+            if len(left) < fewest:
+                fewest, deadline = len(left), time.monotonic() + WAIT_S
             for name, process in self.processes.items():
                 assert process.poll() is None, (self.folder / f"{name}.log").read_text()
             assert time.monotonic() < deadline, f"{len(left)} are missing: {sorted(left)[:10]}"
