@@ -24,13 +24,13 @@ def run_scenario(scenario: Coroutine[Any, Any, Any]) -> Any:
     return cluster.run(_bounded(scenario))
 
 
-def run_real(scenario: Coroutine[Any, Any, Any]) -> Any:
+def run_real(scenario: Coroutine[Any, Any, Any], timeout_s: float = SCENARIO_S) -> Any:
     """Run a scenario on real sockets and files."""
-    return asyncio.run(_bounded(scenario))
+    return asyncio.run(_bounded(scenario, timeout_s))
 
 
-async def _bounded(scenario: Coroutine[Any, Any, Any]) -> Any:
-    result = await asyncio.wait_for(scenario, SCENARIO_S)
+async def _bounded(scenario: Coroutine[Any, Any, Any], timeout_s: float = SCENARIO_S) -> Any:
+    result = await asyncio.wait_for(scenario, timeout_s)
     await asyncio.sleep(0)
     left = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
     assert not left, f"tasks left over: {left}"

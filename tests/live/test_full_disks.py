@@ -5,6 +5,7 @@ import os
 import subprocess
 import time
 from contextlib import ExitStack
+from functools import partial
 
 import aiohttp
 import pytest
@@ -14,7 +15,7 @@ from quorate.hosts.datadir.folder import DataFolder
 from tests.hosts.client.cluster_support import hosts, ports
 from tests.scenarios import run_real
 
-pytestmark = [pytest.mark.processes, pytest.mark.runner(run=run_real)]
+pytestmark = [pytest.mark.processes, pytest.mark.runner(run=partial(run_real, timeout_s=300))]
 
 VALUE = os.urandom(200_000)
 
@@ -32,18 +33,29 @@ def mount(tmp_path):
         yield mount
 
 
-async def fill(table, prefix, patience_s=7):
-    """Write until that has been refused for a while, and return the keys."""
-    keys, written_at = [], time.monotonic()
-    while time.monotonic() - written_at < patience_s:
+def has_unflushed_updates(host):
+    if not host.runtime.stores.is_open:
+        return False
+    states = host.runtime.stores.replica.key_states
+    return bool(states.unsettled_keys or states.disk.dirty_bytes or states.disk.flushing)
+
+
+async def fill(cluster, table, prefix, patience_s=7):
+    """Write until that has been refused for a while with no flush pending, and return the keys."""
+    keys, progress_at = [], time.monotonic()
+    while time.monotonic() - progress_at < patience_s:
         try:
             await table.put(key := f"{prefix}/{len(keys)}", VALUE)
             keys.append(key)
-            written_at = time.monotonic()
+            progress_at = time.monotonic()
         except StorageFull as error:
             if not error.retry_after:  # the reserve is gone
                 raise
+            # Updates take twice their room until they are flushed, which a busy machine delays.
+            awaits_flush = any(map(has_unflushed_updates, cluster.hosts.values()))
             await asyncio.sleep(0.2)
+            if awaits_flush:
+                progress_at = time.monotonic()
     return keys
 
 
@@ -56,7 +68,7 @@ async def test_deletes_free_full_disks_after_a_restart(tmp_path, mount, names, l
     for name in names:
         mount(name, 96)
     async with Cluster.local(len(names), folder=tmp_path, timeout_s=60) as cluster:
-        writers = [fill(table(name), f"{name}{n}") for name in names for n in range(16)]
+        writers = [fill(cluster, table(name), f"{name}{n}") for name in names for n in range(16)]
         keys = [key for written in await asyncio.gather(*writers) for key in written]
         assert len(keys) > 150
         problem = (await cluster.hosts["a"].health()).problems[0]
@@ -69,7 +81,7 @@ async def test_deletes_free_full_disks_after_a_restart(tmp_path, mount, names, l
         for key in keys:
             assert await table("a").get(key) == VALUE
             await table("a").delete(key)
-        assert len(await fill(table("a"), "again")) > 150
+        assert len(await fill(cluster, table("a"), "again")) > 150
 
 
 async def test_the_small_disk_of_a_leader_stops_no_write(tmp_path, mount):
