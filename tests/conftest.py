@@ -58,6 +58,16 @@ def pytest_itemcollected(item):
         item.add_marker(pytest.mark.skip(reason=f"slow: set QUORATE_SLOW_PART={part}"))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_assertrepr_compare():
+    # If either variable is set, pytest diffs both operands in full. That takes minutes for large
+    # values, even if the test expects the assertion to fail because it injected a bug.
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("CI", raising=False)
+        patch.delenv("BUILD_NUMBER", raising=False)
+        return (yield)
+
+
 def pytest_runtest_protocol(item):
     # A stopped cluster is one large cycle. Left to the collector's thresholds, gigabytes of them
     # pile up. Freezing the survivors limits the next collection to one test's objects.
