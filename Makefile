@@ -7,6 +7,7 @@ PYTHON ?= $(shell for p in python3.11 python3.12 python3.13 python3.14 python3.1
 VENV := .venv
 PY := $(VENV)/bin/python
 READY := $(VENV)/.ready
+PIP_INSTALL := $(PY) -m pip install --no-compile --disable-pip-version-check -q
 # The tests start hundreds of processes, so always cache bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -24,12 +25,16 @@ help: ## list the targets
 
 setup: $(READY) ## create .venv from the lock file (other targets do this automatically)
 
+# uv installs the lock file several times faster than pip, but does not read pip's configuration.
 $(READY): requirements.lock pyproject.toml
 	@test -n "$(PYTHON)" || { echo "quorate needs Python 3.11 or later, and none was found. Try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
-	@echo "setting up $(VENV) from requirements.lock (once, about half a minute)"
+	@echo "setting up $(VENV) from requirements.lock (once, about a minute)"
 	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
-	@$(PY) -m pip install --no-compile --disable-pip-version-check -q --require-hashes -r requirements.lock
-	@$(PY) -m pip install --disable-pip-version-check -q --no-deps --no-build-isolation -e .
+	@awk '/^[^ ]/ { is_uv = /^uv==/ } is_uv' requirements.lock > $(VENV)/uv-requirement.txt
+	@$(PIP_INSTALL) --require-hashes -r $(VENV)/uv-requirement.txt
+	@$(PY) -m uv pip install -q --python $(PY) --require-hashes -r requirements.lock || \
+		{ echo "trying pip instead of uv"; $(PIP_INSTALL) --require-hashes -r requirements.lock; }
+	@$(PIP_INSTALL) --no-deps --no-build-isolation -e .
 	@touch $(READY)
 
 demo: $(READY) ## start three hosts, kill the leader under load, and verify that no write is lost
