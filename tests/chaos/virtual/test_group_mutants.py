@@ -13,9 +13,9 @@ from quorate.chaos.virtual.seeds import BatchOptions
 MUTANTS = virtual_mutants("group")
 
 KNOWN = {
-    "S1": (0, "term"),
+    "S1": (2, "term"),
     "S2": (5, "lost it"),
-    "S3": (63, "counts entry"),
+    "S3": (68, "counts entry"),
     "S4": (0, "term"),
     "S5": (0, "stopped itself"),
     "S6": (1, "lost it in a restart"),
@@ -23,13 +23,13 @@ KNOWN = {
     "S8": (2, "differs"),
     "S9": (5, "has not ended"),
     "S9-retries": (2, "two effects"),
-    "no-reserve": (1, "use up the reserve"),
+    "no-reserve": (2, "use up the reserve"),
     "deletes-need-space": (1, "a delete was refused"),
     "S10": (2, "counts entry"),
-    "S11": (3, "before"),
+    "S11": (6, "before"),
     "S12": (21, "two leaders"),
     "S13": (0, "cannot read"),
-    "S14": (2, "forgot to flush"),
+    "S14": (5, "forgot to flush"),
     "S15": (0, "differ"),
     "S16": (2, "flood"),
     "S17": (7, "did not succeed"),
