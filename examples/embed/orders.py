@@ -21,6 +21,7 @@ import logging
 import os
 import signal
 import sqlite3
+import time
 from collections.abc import AsyncGenerator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
@@ -34,11 +35,25 @@ import quorate
 LOCAL_PEERS = "a=127.0.0.1:7401,b=127.0.0.1:7402,c=127.0.0.1:7403"
 PROVIDER_DELAY_S = 1.0
 """Stands in for the time that a payment or mail provider takes to answer."""
+LOCK_TIMEOUT_S = 30
 SCHEMA = """
 PRAGMA journal_mode = WAL;
 CREATE TABLE IF NOT EXISTS payments (id TEXT PRIMARY KEY, customer TEXT, cents INT, attempts INT);
 CREATE TABLE IF NOT EXISTS receipts (id TEXT PRIMARY KEY, attempts INT);
 """
+
+
+def create_schema(connection: sqlite3.Connection) -> None:
+    # Replicas start together, and SQLite does not wait for the lock that the switch to WAL needs.
+    deadline = time.monotonic() + LOCK_TIMEOUT_S
+    while True:
+        try:
+            connection.executescript(SCHEMA)
+            return
+        except sqlite3.OperationalError as error:
+            if not error.sqlite_errorname.startswith("SQLITE_BUSY") or time.monotonic() > deadline:
+                raise
+        time.sleep(0.05)
 
 
 class Database:
@@ -53,8 +68,8 @@ class Database:
     @asynccontextmanager
     async def connect(self, path: str) -> AsyncGenerator[None]:
         def open_connection() -> None:
-            self._connection = sqlite3.connect(path, timeout=30, isolation_level=None)
-            self._connection.executescript(SCHEMA)
+            self._connection = sqlite3.connect(path, timeout=LOCK_TIMEOUT_S, isolation_level=None)
+            create_schema(self._connection)
 
         await asyncio.wrap_future(self._thread.submit(open_connection))
         try:

@@ -7,6 +7,7 @@ database counts how often each step and job has started.
 import asyncio
 import itertools
 import os
+import runpy
 import sqlite3
 import sys
 from collections import defaultdict
@@ -145,3 +146,16 @@ async def test_rolling_deploys_repeat_nothing_and_fail_no_call(tmp_path):
         assert attempts.keys() == orders
         assert {order: count for order, count in attempts.items() if count > 1} == {}, table
     assert logs == ""
+
+
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_replica_waits_while_another_creates_the_database(tmp_path, monkeypatch):
+    monkeypatch.setattr("logging.basicConfig", lambda: None)
+    database = runpy.run_path(str(EXAMPLES / "embed/orders.py"))["database"]
+    path = tmp_path / "orders.db"
+    with closing(sqlite3.connect(path, isolation_level=None)) as other_replica:
+        other_replica.execute("BEGIN IMMEDIATE")
+        asyncio.get_running_loop().call_later(0.5, other_replica.close)
+        async with database.connect(str(path)):
+            assert await database.execute("PRAGMA journal_mode") == [("wal",)]
+            assert await database.execute("SELECT * FROM receipts") == []
