@@ -347,10 +347,11 @@ class Calls:
             return
         message.end(True, value)
 
-    def on_piece(self, id_: int, number: int, body: bytes) -> None:
+    def on_piece(self, peer: str, id_: int, number: int, body: bytes) -> None:
         """Handle one item of a stream."""
         message = self._pending.get(id_)
         if isinstance(message, StreamAsk):
+            message.peer = peer  # items can overtake the notice that the ask was forwarded
             message.take(number, body)
 
     def on_error(self, id_: int, parts: list[Any]) -> None:
@@ -389,9 +390,8 @@ class Calls:
         self._left[name, epoch] = next_epoch
 
     def on_at(self, peer: str, id_: int, host: str) -> None:
-        """Record that an ask was forwarded to `host`."""
-        message = self._pending.get(id_)
-        if message is not None:
+        """Record that an ask was forwarded to `host`, unless it is known to have left `peer`."""
+        if (message := self._pending.get(id_)) is not None and message.peer == peer:
             message.peer = host
 
     def on_peer_down(self, peer: str) -> None:

@@ -146,7 +146,7 @@ class Inbox:
         elif kind == wire.AT:
             calls.on_at(peer, parts[1], parts[2])
         elif kind == wire.PIECE:
-            calls.on_piece(parts[1], parts[2], parts[3])
+            calls.on_piece(peer, parts[1], parts[2], parts[3])
         elif kind == wire.READ:
             self.on_read(peer, parts[1], parts[2])
         elif kind == wire.TERMS:

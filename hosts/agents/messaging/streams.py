@@ -495,13 +495,13 @@ class Streams:
     def on_read(self, peer: str, id_: int, upto: int) -> None:
         """Record that a reader has read `upto` items."""
         found = self._readers.get((peer, id_))
-        if found is not None:
+        if found is not None and found[1].is_read_by(peer, id_):
             found[1].on_read(upto)
 
     def leave(self, peer: str, id_: int, why: str, error: QuorateError | None = None) -> bool:
         """Handle a reader that left, and return whether it was known here."""
         found = self._readers.pop((peer, id_), None)
-        if found is None:
+        if found is None or not found[1].is_read_by(peer, id_):  # another may have taken over
             return False
         activation, pieces = found
         if pieces.end is None and activation is not None:

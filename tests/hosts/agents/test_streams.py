@@ -133,6 +133,65 @@ async def test_ten_thousand_pieces_over_a_move(harness: AgentCluster, at: str) -
     assert await writer.written() == PIECES, "it ran once"
 
 
+def hold_envelopes(monkeypatch, host, kind):
+    """Hold the envelopes of one kind that reach a host, as (peer, envelope) pairs.
+
+    Returns them, and a function that delivers one.
+    """
+    inbox, held = host.runtime.agents.parts.inbox, []
+    deliver = inbox._on_envelope
+
+    def hold(peer, envelope):
+        if envelope[0] == kind:
+            held.append((peer, envelope))
+        else:
+            deliver(peer, envelope)
+
+    monkeypatch.setattr(inbox, "_on_envelope", hold)
+    return held, deliver
+
+
+@pytest.mark.parametrize("outdated_notice", [False, True])
+async def test_items_may_overtake_the_notice_that_their_call_was_forwarded(
+    harness, monkeypatch, outdated_notice
+):
+    reader_host, old_host, new_host = harness.hosts
+    writer, _ = await start(harness, old_host.id)
+    asks, deliver_ask = hold_envelopes(monkeypatch, old_host, wire.ASK)
+    notices, deliver_notice = hold_envelopes(monkeypatch, reader_host, wire.AT)
+    stream = writer.count(300)
+    first_item = asyncio.ensure_future(anext(stream))
+    await until(lambda: asks)
+    await old_host.agents.move(writer.name, new_host.id)
+    await until(lambda: writer.name in new_host.runtime.agents.live)
+    for ask in asks:
+        deliver_ask(*ask)
+    assert await first_item == {"n": 1}
+    await until(lambda: notices)
+    if outdated_notice:  # after two moves, the first notice names a host in between
+        await asyncio.sleep(0.1)
+        peer, (kind, ask_id, _) = notices[0]
+        deliver_notice(peer, [kind, ask_id, reader_host.id])
+    assert [piece["n"] async for piece in stream] == list(range(2, 301))
+
+
+async def test_a_late_cancellation_leaves_the_next_reader_alone(harness, monkeypatch):
+    writer, _ = await start(harness, "b")
+    cancellations, deliver = hold_envelopes(monkeypatch, harness.hosts[1], wire.CANCEL)
+    count = 3 * KEPT_BYTES_MAX // 10_000  # so many that the turn is still running
+    stream = writer.options(request_id="r-1").count(count, "x" * 10_000)
+    await anext(stream)
+    closing = asyncio.ensure_future(stream.aclose())
+    await until(lambda: cancellations)
+    proxy = harness.hosts[2].agents.get(writer.name).options(request_id="r-1", after=stream.cursor)
+    resumed = proxy.count(count, "x" * 10_000)
+    assert (await anext(resumed))["n"] == 2
+    for cancellation in cancellations:
+        deliver(*cancellation)
+    await closing
+    assert [piece["n"] async for piece in resumed] == list(range(3, count + 1))
+
+
 async def test_a_stream_with_a_request_id_survives_its_link(harness: AgentCluster) -> None:
     writer, there = await start(harness, "b")
     numbers: list[int] = []
