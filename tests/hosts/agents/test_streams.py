@@ -169,7 +169,7 @@ async def test_items_may_overtake_the_notice_that_their_call_was_forwarded(
     assert await first_item == {"n": 1}
     await until(lambda: notices)
     if outdated_notice:  # after two moves, the first notice names a host in between
-        await asyncio.sleep(0.1)
+        await until(lambda: stream._running._message._came == WINDOW_PIECES)
         peer, (kind, ask_id, _) = notices[0]
         deliver_notice(peer, [kind, ask_id, reader_host.id])
     assert [piece["n"] async for piece in stream] == list(range(2, 301))
