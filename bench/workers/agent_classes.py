@@ -11,6 +11,7 @@ from typing import Any
 
 import quorate
 from quorate.bench.load.durable_runs import STEPS
+from quorate.core.tasks import resolve
 
 IDLE_AFTER_S = 2.0
 VALUE_BYTES = 100
@@ -39,9 +40,7 @@ class Echo(quorate.Agent):
         self.agents.get(to).options(delivery=delivery).tell.hear(n)
 
     async def hear(self, n: int) -> None:
-        delivered = heard.pop((self.name, n), None)
-        if delivered is not None and not delivered.done():  # the message may be redelivered
-            delivered.set_result(None)
+        resolve(heard.pop((self.name, n), None))  # the message may be redelivered
 
     async def strong(self, n: int) -> int:
         await self.state.put("value", VALUE, consistency="strong")

@@ -22,6 +22,7 @@ from pysyncobj.transport import TCPTransport
 
 from quorate.chaos.control.node import ControlNode
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Refused, Timeout
+from quorate.core.tasks import resolve
 
 DEFINITE = {
     FAIL_REASON.QUEUE_FULL: "its queue is full",
@@ -202,13 +203,9 @@ class ControlHost:
         loop = asyncio.get_running_loop()
         done: asyncio.Future[tuple[Any, int]] = loop.create_future()
 
-        def settle(result: Any, error: int) -> None:
-            if not done.done():
-                done.set_result((result, error))
-
         def answered(result: Any, error: int) -> None:
             if not loop.is_closed():
-                loop.call_soon_threadsafe(settle, result, error)
+                loop.call_soon_threadsafe(resolve, done, (result, error))
 
         getattr(self._object.data, method)(*arguments, callback=answered)
         try:

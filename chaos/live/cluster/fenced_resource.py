@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from quorate.core.errors import OutcomeUnknown, Refused, Unavailable
+from quorate.core.tasks import resolve
 
 LINE_BYTES_MAX = 1 << 16
 ANSWER_S = 2.0
@@ -164,9 +165,7 @@ class Resource:
         with suppress(ConnectionError, ValueError):
             while line := await reader.readline():
                 answer: dict[str, Any] = json.loads(line)
-                waiter = self._waiting.get(int(answer["id"]))
-                if waiter is not None and not waiter.done():
-                    waiter.set_result(answer)
+                resolve(self._waiting.get(int(answer["id"])), answer)
         for waiter in self._waiting.values():
             if not waiter.done():
                 waiter.set_exception(OutcomeUnknown("the resource hung up"))

@@ -42,7 +42,6 @@ class CallCanceller:
     def __post_init__(self) -> None:
         self._clock = self.context.group.clock.monotonic
         self._deadlines = self.context.group.deadlines
-        self._create_future = self.context.loop.create_future
         self._host_id = self.context.host_id
 
     def put_off(self, message: OutgoingMessage, wait_s: float) -> None:
@@ -60,7 +59,7 @@ class CallCanceller:
         """
         future = message.future
         if future is None or future.done():
-            future = message.future = self._create_future()
+            future = message.future = self.context.loop.create_future()
         future.add_done_callback(retrieve_error)
         if message.stopping or message.ended:
             return future

@@ -137,11 +137,7 @@ class Outbox:
         if peer == self._host_id:
             self._call_soon(self.to_self, envelope)
             return
-        waiting = self._waiting.get(peer)
-        if waiting is None:
-            self._waiting[peer] = [(envelope, unsent)]
-        else:
-            waiting.append((envelope, unsent))
+        self._waiting.setdefault(peer, []).append((envelope, unsent))
         if not self._planned:
             self._planned = True
             self._call_soon(self.flush)
