@@ -29,6 +29,8 @@ DELIVERIES_KEPT_MAX: Final = 4096
 """For how many waiters a host remembers the last offer that it delivered."""
 NEXT_WAITERS: Final = 8
 """The hosts of this many waiters at the front of a list ask to hear of each commit at once."""
+LATE_COMMIT_S: Final = 30.0
+"""How long a host checks for an absent waiter's take, which can commit after its call has ended."""
 ANY_CHANGE: Final = ""
 """Stands for the job's ID in a wait for any change of a queue. No job has this ID."""
 
@@ -65,6 +67,7 @@ class Waits:
         """The turns that one of the next entries may bring."""
         self._delivered: dict[int, int] = {}
         self._absences: dict[int, Timer] = {}
+        """Waiter -> the timer that checks for its return, or that withdraws its take."""
 
     def __bool__(self) -> bool:
         """Return whether a caller must hear of the next commits at once."""
@@ -153,10 +156,15 @@ class Waits:
     def expect_waiter(self, queue: str, stage: int, id_: int, within_s: float) -> None:
         """Treat a waiter as absent unless it asks for jobs or for its turn in time."""
 
-        def on_late() -> None:
+        def on_late(waited_s: float = within_s) -> None:
             del self._absences[id_]
-            if not self._group.stopped:
-                self._on_absent(queue, stage, id_)
+            is_back = any(turn.asked[2] == id_ for turn in self._turns.get(queue, ()))
+            if is_back or self._group.stopped:
+                return
+            self._on_absent(queue, stage, id_)
+            if id_ not in self._absences and waited_s < LATE_COMMIT_S:
+                later = self._group.scheduler.call_later
+                self._absences[id_] = later(within_s, lambda: on_late(waited_s + within_s))
 
         self.on_present(id_)  # it has just asked, so an earlier deadline no longer applies
         self._absences[id_] = self._group.scheduler.call_later(within_s, on_late)

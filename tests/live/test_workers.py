@@ -148,9 +148,36 @@ async def test_a_client_that_vanishes_before_it_asks_for_its_turn_loses_it(fault
             await end(worker)
 
 
-@pytest.mark.parametrize("has_moved", [False, True])
 @scenario
-async def test_an_idle_client_keeps_its_turn(has_moved, monkeypatch):
+async def test_a_take_that_commits_long_after_its_client_vanished_is_withdrawn(monkeypatch):
+    send, proposals = Jobs._send, asyncio.Queue()
+
+    async def hold_proposal(*args):
+        monkeypatch.undo()
+        proposals.put_nowait(args)
+        await asyncio.Event().wait()
+
+    async def handle(_):
+        monkeypatch.setattr(Jobs, "_send", hold_proposal)
+
+    async with hosts() as cluster, Line(host := cluster.hosts["a"]) as line:
+        await host.queue("q").put(0)
+        async with quorate.connect(line.address, **PATIENT) as client:
+            worker = asyncio.create_task(client.queue("q").work(handle, ttl=30))
+            proposal = await proposals.get()
+            line.there.clear()
+            await line.drop_connections()
+            await asyncio.sleep(1.5 * SILENT_WORKER_S)  # tidy-ok: the commit takes this long
+            await send(*proposal)
+            await until_standing(host, 1)
+            await asyncio.wait_for(until_standing(host, 0), WAIT_S)
+            line.there.set()
+            await end(worker)
+
+
+@pytest.mark.parametrize("previous_host", [None, "a", "b"])
+@scenario
+async def test_an_idle_client_keeps_its_turn(previous_host, monkeypatch):
     withdrawals = []
     async with hosts(2) as cluster:
         host = cluster.hosts["a"]
@@ -160,9 +187,10 @@ async def test_an_idle_client_keeps_its_turn(has_moved, monkeypatch):
             await until_waiting(host)
             await until_standing(cluster.hosts["b"], 1)
             monkeypatch.setattr(Waits, "_withdraw", lambda *args: withdrawals.append(args))
-            if has_moved:  # its previous host still expects it
+            if previous_host:  # a call on its previous connection ends only now
                 (waiter,) = host.machine.jobs.waiters("q", 0)
-                cluster.hosts["b"].runtime.queues.expect_waiter("q", 0, waiter, SILENT_WORKER_S)
+                queues = cluster.hosts[previous_host].runtime.queues
+                queues.expect_waiter("q", 0, waiter, SILENT_WORKER_S)
             await asyncio.sleep(2 * SILENT_WORKER_S)  # tidy-ok: nothing may happen
             assert not withdrawals
             await end(worker)
