@@ -176,7 +176,7 @@ async def stream(call: Call, message: Message) -> None:
     except StopAsyncIteration:
         return
     finally:
-        sent.leave("its reader left")
+        sent.leave(on_purpose=call.is_cancelled)
         assert sent.future is not None
         await asyncio.wait([sent.future])
 

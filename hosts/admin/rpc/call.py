@@ -37,6 +37,8 @@ class Call:
         self.role: Role = role
         self.target: list[str] = []
         """The fields that identify what a write changes, for the audit log."""
+        self.is_cancelled = False
+        """Whether the client has cancelled the call, as opposed to losing its connection."""
         self.size_bytes = len(request.body)
         self._until = host.runtime.group.clock.monotonic() + min(
             request.amount / 1000, TIMEOUT_MAX_S

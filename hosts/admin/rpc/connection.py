@@ -98,6 +98,7 @@ class CallHandler:
         elif open_call is not None and request.kind == frames.READ:
             open_call[0].on_read(request.amount)
         elif open_call is not None:
+            open_call[0].is_cancelled = True
             open_call[1].cancel()
 
     async def next_frame(self) -> bytes:

@@ -81,6 +81,8 @@ class Calls:
         self.breakers = Breakers()
         self._left: dict[tuple[str, int], int] = {}
         """(agent, epoch) that moved away from this host -> the epoch of its next placement."""
+        self._notices: dict[tuple[int, str], str] = {}
+        """(ask, host) -> where that host forwarded it, until the notices of earlier hops arrive."""
         self._burst: dict[str, int] = {}
         """Local agent -> the tells that were held for it in this iteration of the event loop."""
         self._stopped: QuorateError | None = None
@@ -390,9 +392,11 @@ class Calls:
         self._left[name, epoch] = next_epoch
 
     def on_at(self, peer: str, id_: int, host: str) -> None:
-        """Record that an ask was forwarded to `host`, unless it is known to have left `peer`."""
+        """Record that an ask was forwarded to `host`. Different hosts report in any order."""
+        self._notices[id_, peer] = host
         if (message := self._pending.get(id_)) is not None and message.peer == peer:
-            message.peer = host
+            while (id_, message.peer) in self._notices:
+                message.peer = self._notices.pop((id_, message.peer))
 
     def on_peer_down(self, peer: str) -> None:
         """Fail the asks that were sent to a disconnected host, because their outcome is unknown."""
@@ -428,6 +432,7 @@ class Calls:
         """Discard old routing information."""
         self.router.sweep()
         self.breakers.sweep(self.now())
+        self._notices = {hop: to for hop, to in self._notices.items() if hop[0] in self._pending}
         while len(self._left) > LEFT_KEPT:
             del self._left[next(iter(self._left))]
 

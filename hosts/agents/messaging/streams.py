@@ -1,7 +1,8 @@
 """Tracks the streams of this host's agents and their readers.
 
 A stream without a request ID ends with its reader. A stream with a request ID belongs to the agent:
-any caller with that ID can resume it, even after a move, until `KEPT_S` after its end.
+any caller with that ID can resume it, even after a move, until `KEPT_S` after its end. If `retry=`
+generated the ID, the stream outlives a lost connection, but not a reader that leaves on purpose.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from quorate.core.errors import (
 from quorate.core.group.rpc import Reply
 from quorate.core.overload_errors import is_plain_timeout
 from quorate.core.retry import OutcomeTracker
+from quorate.core.tasks import resolve
 from quorate.hosts.agents.messaging.outgoing_message import Caller, OutgoingMessage
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
@@ -91,16 +93,12 @@ class StreamAsk(OutgoingMessage):
         if number == self._came + 1 and not self.ended:
             self._came = number
             self._pieces.append(body)
-            self._on_notification()
+            resolve(self._wake)
 
     def end(self, ok: bool, value: object) -> None:
         """See `Message.end`."""
         super().end(ok, value)
-        self._on_notification()
-
-    def _on_notification(self) -> None:
-        if self._wake is not None and not self._wake.done():
-            self._wake.set_result(None)
+        resolve(self._wake)
 
     def allow(self, timeout_s: float) -> None:
         """Set the time between items to the timeout that the method declares."""
@@ -144,18 +142,15 @@ class StreamAsk(OutgoingMessage):
     def _check_complete(self, count: object) -> None:
         if count != self.cursor:
             raise Compacted(
-                f"{self._what}: the stream had {count} items, but those after {self.cursor} are "
-                "no longer kept"
+                f"agent {self.target!r}, {self.method}: the stream had {count} items, but those "
+                f"after {self.cursor} are no longer kept"
             )
 
-    def leave(self, why: str) -> None:
-        """Stop the stream because its reader has left."""
+    def leave(self, *, on_purpose: bool = True) -> None:
+        """Stop reading, because the reader has left or lost its connection."""
         if not self.ended:
-            self.caller.stop_turn(self, why)
-
-    @property
-    def _what(self) -> str:
-        return f"agent {self.target!r}, {self.method}"
+            is_final = on_purpose and "kept_s" in (self.options or ())  # its ID was generated
+            self.caller.stop_turn(self, wire.ABANDONED if is_final else "its reader left")
 
 
 class Stream:
@@ -204,7 +199,7 @@ class Stream:
         """Stop reading, and wait up to a second for the turn to end."""
         message = self._message
         if not message.ended:
-            message.leave("its reader left")
+            message.leave()
             assert message.future is not None
             await asyncio.wait([message.future])
 
@@ -219,7 +214,7 @@ class Stream:
             here = asyncio.get_running_loop()
         with suppress(RuntimeError):  # the loop is closed
             later = loop.call_soon if here is loop else loop.call_soon_threadsafe
-            later(message.leave, "its reader left")
+            later(message.leave)
 
 
 # --------------------------------------------------------------------------------------------------
@@ -234,6 +229,7 @@ KEPT_BYTES_MAX: Final = 1024 * 1024
 RESEND_S: Final = 0.05
 PIECE_BYTES: Final = 64
 """The approximate overhead of one item."""
+TAKEN_OVER: Final = "another reader has taken over this stream"
 
 
 class StreamWriter:
@@ -330,17 +326,11 @@ class StreamWriter:
                 f"{first} to {self.count} are kept",
                 first - 1,
             )
-        if self._reader is not None:
-            self._reader.answer(
-                self._reader_id,
-                False,
-                Cancelled("another reader has taken over this stream"),
-                False,
-            )
+        self.detach(Cancelled(TAKEN_OVER))
         self._reader, self._reader_id = reader, id_
         self.message.id = id_
         self._sent = self._read = after
-        self._send()
+        self.on_read(after)  # the former reader may not have reported these items
 
     def detach(self, error: QuorateError | None = None) -> None:
         """Disconnect the reader with `error`, or as cancelled. It may resume later."""
@@ -348,6 +338,10 @@ class StreamWriter:
         if reader is not None:
             gone = Cancelled(f"{self.message.method}: its reader left; the stream continues")
             reader.answer(self._reader_id, False, error or gone, False)
+
+    def skip_unsent(self) -> None:
+        """Send none of the buffered items, so that the outcome does not wait for them."""
+        self._sent = self.count
 
     def is_read_by(self, host: str, id_: int) -> bool:
         """Return whether this ask is still waiting for items or for the outcome."""
@@ -358,8 +352,8 @@ class StreamWriter:
         self._read = max(self._read, min(upto, self._sent))
         self._forget_read()
         self._send()
-        if self._room is not None and not self._room.done() and not self._is_full:
-            self._room.set_result(None)
+        if not self._is_full:
+            resolve(self._room)
 
     def _forget_read(self) -> None:
         rows = self._rows
@@ -452,14 +446,17 @@ class Streams:
         after, request_id = int(options[STREAM]), str(options.get("request_id", ""))
         key = reader.host, message.id
         mine = self.kept.setdefault((activation.name, activation.life), {}) if request_id else {}
-        found = mine.get(request_id)
-        if found is not None and self._goes_on(*found):
+        owner, writer = mine.get(request_id, (None, None))
+        if writer and owner is activation and not after and not activation.turn_of(writer.message):
+            # In the place of a queued ask, this one would overtake its sender's earlier calls.
+            activation.cancel(writer.message, TAKEN_OVER)  # no effect if it has ended
+        if writer and self._goes_on(owner, writer):
             try:
-                found[1].attach(reader, message.id, after)
+                writer.attach(reader, message.id, after)
             except QuorateError as error:
                 message.fail(error)
             else:
-                self._readers[key] = found
+                self._readers[key] = owner, writer
             return False
         if after:
             text = (
@@ -499,7 +496,7 @@ class Streams:
             found[1].on_read(upto)
 
     def leave(self, peer: str, id_: int, why: str, error: QuorateError | None = None) -> bool:
-        """Handle a reader that left, and return whether it was known here."""
+        """Handle a reader that left, and return whether it was reading a stream here."""
         found = self._readers.pop((peer, id_), None)
         if found is None or not found[1].is_read_by(peer, id_):  # another may have taken over
             return False
@@ -507,9 +504,12 @@ class Streams:
         if pieces.end is None and activation is not None:
             if not activation.alive:
                 return False  # the agent moved before the stream started
-            if activation.turn_of(pieces.message) is None or not pieces.kept:
+            may_resume = pieces.kept and why != wire.ABANDONED
+            if activation.turn_of(pieces.message) is None or not may_resume:
                 if error is not None:  # the reader has not cancelled, and must not be told so
                     pieces.detach(error)
+                elif pieces.kept:
+                    pieces.skip_unsent()
                 activation.cancel(pieces.message, why)
                 return True
         pieces.detach(error)

@@ -12,6 +12,7 @@ import pytest
 
 from quorate.core.errors import AgentError, Cancelled, Compacted, NotCommitted, Timeout, UsageError
 from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.hosts.agents.messaging.cancellation import STOPPED_S
 from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
 from quorate.hosts.model import envelope as wire
@@ -93,6 +94,18 @@ async def test_the_generator_is_closed_when_its_reader_leaves(
             host.runtime.agents.parts.deadlines.on_peer_down("a")
     await until(lambda: there.closed and is_idle(there))
     assert await writer.written() == 0, "it was rolled back"
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+@pytest.mark.parametrize("request_id", [{}, {"request_id": "r-1"}])
+async def test_only_a_stream_that_its_caller_named_outlives_its_reader(harness, at, request_id):
+    writer, there = await start(harness, at)
+    stream = writer.options(retry=3, **request_id).count(1000, "x" * 10_000)
+    await anext(stream)
+    await until(lambda: there.pieces > WINDOW_PIECES)
+    await asyncio.wait_for(stream.aclose(), STOPPED_S / 2)
+    assert there.closed == is_idle(there) == (not request_id)
+    assert await writer.written() == 0
 
 
 async def drain(stream: Any) -> int:
@@ -190,6 +203,60 @@ async def test_a_late_cancellation_leaves_the_next_reader_alone(harness, monkeyp
         deliver(*cancellation)
     await closing
     assert [piece["n"] async for piece in resumed] == list(range(3, count + 1))
+
+
+async def test_a_reader_that_resumes_frees_a_full_buffer(harness, monkeypatch):
+    writer, _ = await start(harness, "b")
+    reports, _ = hold_envelopes(monkeypatch, harness.hosts[1], wire.READ)
+    text = "x" * (KEPT_BYTES_MAX // 10)
+    stream = writer.options(request_id="r-1").count(30, text)
+    for _ in range(10):
+        await anext(stream)
+    await until(lambda: reports and reports[-1][1][2] == 10)
+    monkeypatch.undo()
+    proxy = harness.hosts[2].agents.get(writer.name).options(request_id="r-1", after=10)
+    assert [piece["n"] async for piece in proxy.count(30, text)] == list(range(11, 31))
+
+
+@pytest.mark.parametrize("new_host", ["a", "b", "c"])
+async def test_taking_over_a_queued_stream_keeps_the_order_of_calls(harness, new_host):
+    writer, there = await start(harness, "b")
+    successor, activation = harness.hosts[2].agents.get(writer.name), there._activation
+    running = asyncio.ensure_future(drain(writer.slow(1, 1)))
+    replaced = asyncio.ensure_future(drain(writer.options(request_id="r-1").count(3)))
+    await until(lambda: activation.turn and activation.queue)
+    earlier_call = asyncio.ensure_future(successor.written())
+    await until(lambda: len(activation.queue) == 2)
+    takeover = asyncio.ensure_future(drain(successor.options(request_id="r-1").count(3)))
+    with pytest.raises(Cancelled, match="another reader has taken over"):
+        await replaced
+    await harness.hosts[1].agents.move(writer.name, new_host)
+    assert await asyncio.gather(running, earlier_call, takeover) == [1, 0, 3]
+
+
+@pytest.mark.parametrize("path", ["bcd", "bcde", "bcbd", "bcdc"])
+async def test_forwarding_notices_of_different_hosts_may_arrive_in_any_order(
+    harness, monkeypatch, path
+):
+    writer, _ = await start(harness, "b")
+    calls = harness.hosts[0].runtime.agents.parts.calls
+    asks, deliver = hold_envelopes(monkeypatch, harness.hosts[1], wire.ASK)
+    for senders in itertools.permutations(path[:-1]):
+        call = asyncio.ensure_future(writer.written())
+        await until(lambda: asks)
+        peer, envelope = asks.pop()
+        message, hops = calls.router.pending[envelope[1]], list(itertools.pairwise(path))
+        for sender in senders:
+            hop = next(hop for hop in hops if hop[0] == sender)
+            hops.remove(hop)
+            calls.on_at(sender, message.id, hop[1])
+            calls.sweep()
+        assert message.peer == path[-1]
+        deliver(peer, envelope)
+        await call
+        calls.on_at("b", message.id, "c")
+    calls.sweep()
+    assert not calls._notices
 
 
 async def test_a_stream_with_a_request_id_survives_its_link(harness: AgentCluster) -> None:

@@ -26,6 +26,19 @@ from tests.hosts.client.cluster_support import (
 pytestmark = pytest.mark.processes
 
 
+class Dictation(quorate.Agent):
+    turn_timeout_s = None
+
+    async def words(self):
+        try:
+            yield "Dear"
+            await signs["continue"].wait()
+            yield "reader"
+            await signs["never"].wait()
+        finally:
+            signs["closed"].set()
+
+
 @scenario
 async def test_everything_goes_on_when_its_host_is_killed() -> None:
     async with hosts(3) as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
@@ -196,3 +209,21 @@ async def test_a_stream_that_finds_no_other_host_does_not_deny_that_it_began() -
         with pytest.raises(quorate.OutcomeUnknown):
             async for _ in stream:
                 pass
+
+
+@scenario
+async def test_a_stream_with_retries_outlives_its_connection_but_not_its_reader() -> None:
+    async with (
+        hosts() as cluster,
+        Line(cluster.hosts["a"]) as line,
+        quorate.connect(line.address, **PATIENT) as client,
+    ):
+        cluster.hosts["a"].agents.register(Dictation)
+        stream = client.agents.get(Dictation, "letter").options(retry=3).words()
+        assert await anext(stream) == "Dear"
+        await line.drop_connections()
+        await until(lambda: not served())
+        signs["continue"].set()
+        assert await anext(stream) == "reader"
+        await stream.aclose()
+        await asyncio.wait_for(signs["closed"].wait(), 30)
