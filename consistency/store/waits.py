@@ -55,7 +55,9 @@ class DurableQueue:
     def on_durable(self, seq: int) -> None:
         queue = self._queue
         while queue and queue[0][0] <= seq:
-            resolve(queue.popleft()[1])
+            future = queue.popleft()[1]
+            if not future.done():
+                future.set_result(None)
         if not queue:
             self._earliest = NEVER
 

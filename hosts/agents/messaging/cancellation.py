@@ -41,15 +41,13 @@ class CallCanceller:
 
     def __post_init__(self) -> None:
         self._clock = self.context.group.clock.monotonic
-        self._deadlines = self.context.group.deadlines
-        self._host_id = self.context.host_id
 
     def put_off(self, message: OutgoingMessage, wait_s: float) -> None:
         """Set the message's deadline to `wait_s` from now."""
         if message.bucket is not None:
             message.bucket.pop(message, None)
         message.deadline = self._clock() + wait_s
-        message.bucket = self._deadlines.add(message.deadline, message)
+        message.bucket = self.context.group.deadlines.add(message.deadline, message)
 
     def stop_turn(self, message: OutgoingMessage, why: str) -> asyncio.Future[Any]:
         """Stop and roll back the message's turn, and return a future for the outcome.
@@ -67,7 +65,7 @@ class CallCanceller:
         self.put_off(message, STOPPED_S)
         activation = self.parts.activations.live.get(message.target)
         if message.id in self.pending:
-            envelope = [wire.CANCEL, message.id, message.target, self._host_id, 0, why]
+            envelope = [wire.CANCEL, message.id, message.target, self.context.host_id, 0, why]
             self.tell_host_of(message, envelope)
         elif activation is not None:
             activation.cancel(message, why)
@@ -107,7 +105,7 @@ class CallCanceller:
                 message.allow(timeout_ms / 1000)
         elif stops:  # the caller gave up before the terms arrived
             why = "its caller stopped waiting"
-            self.parts.outbox.add(peer, [wire.CANCEL, id_, "", self._host_id, 0, why])
+            self.parts.outbox.add(peer, [wire.CANCEL, id_, "", self.context.host_id, 0, why])
 
 
 def renewed(future: asyncio.Future[Any] | None) -> asyncio.Future[Any]:
