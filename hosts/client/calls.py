@@ -117,7 +117,7 @@ class RemoteStreamAsk:
         self.cursor += 1
         return piece if self._signature is None else self._signature.made(piece)
 
-    def leave(self) -> None:
+    def leave(self, why: str) -> None:
         self._exchange.cancel()
 
 

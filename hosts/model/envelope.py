@@ -63,8 +63,10 @@ SENDER_IS_OVER: Final = -1
 MAILBOX_IS_FULL: Final = -2
 """Replaces the epoch in MOVED if the ask must wait on its sender's host. Earlier releases ignore
 it, and also send the ask again."""
-ABANDONED: Final = "its reader left and cannot resume it"
-"""The reason in CANCEL that stops a stream despite its request ID. Earlier releases ignore it."""
+ABANDONED: Final = ", and nobody can resume it"
+"""Ends the reason in CANCEL to stop a stream despite its request ID. Earlier releases ignore it."""
+DISCONNECTED: Final = "its reader was disconnected"
+"""The reason in CANCEL for a client that may resume its stream."""
 
 SINCE_2: Final = frozenset(("on_cancel", "request_id", "stream"))
 """Options of ASK and TELL that hosts of the first release would ignore: see `AgentHosts.speaks`."""

@@ -125,7 +125,7 @@ class Message:
         self.shared_turn: Any = None
         """The shared `Turn` that is handling it, if any."""
         self.work: Work | None = None
-        self.on_end: Callable[[BaseException | None], None] | None = None
+        self.on_end: Callable[[BaseException | None], object] | None = None
 
     def size_bytes(self) -> int:
         """Estimate the memory that the message takes while it waits."""

@@ -109,10 +109,7 @@ class CallDeadlines:
             self._outbox.add(host, [wire.TERMS, message.id, timeout_ms, message.stops])
         if message.stops:
             self._stoppable[host, message.id] = activation, message
-            message.on_end = lambda _: self._forget(host, message.id)
-
-    def _forget(self, host: str, id_: int) -> None:
-        self._stoppable.pop((host, id_), None)
+            message.on_end = lambda _: self._stoppable.pop((host, message.id), None)
 
     def on_cancel(self, parts: wire.Envelope) -> None:
         """Handle a caller's cancellation, and forward it if the agent has moved."""

@@ -21,6 +21,7 @@ from quorate.core.errors import (
 from quorate.core.tasks import retrieve_error
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.model import envelope as wire
+from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.turn import Turn
 
 if TYPE_CHECKING:
@@ -39,14 +40,11 @@ class CallCanceller:
     parts: AgentParts
     pending: dict[int, OutgoingMessage]
 
-    def __post_init__(self) -> None:
-        self._clock = self.context.group.clock.monotonic
-
     def put_off(self, message: OutgoingMessage, wait_s: float) -> None:
         """Set the message's deadline to `wait_s` from now."""
         if message.bucket is not None:
             message.bucket.pop(message, None)
-        message.deadline = self._clock() + wait_s
+        message.deadline = self.context.group.clock.monotonic() + wait_s
         message.bucket = self.context.group.deadlines.add(message.deadline, message)
 
     def stop_turn(self, message: OutgoingMessage, why: str) -> asyncio.Future[Any]:
@@ -65,6 +63,8 @@ class CallCanceller:
         self.put_off(message, STOPPED_S)
         activation = self.parts.activations.live.get(message.target)
         if message.id in self.pending:
+            if why != wire.DISCONNECTED and {STREAM, "kept_s"}.issubset(message.options or ()):
+                why += wire.ABANDONED  # only this reader has the request ID that retry= generated
             envelope = [wire.CANCEL, message.id, message.target, self.context.host_id, 0, why]
             self.tell_host_of(message, envelope)
         elif activation is not None:

@@ -2,7 +2,7 @@
 
 A stream without a request ID ends with its reader. A stream with a request ID belongs to the agent:
 any caller with that ID can resume it, even after a move, until `KEPT_S` after its end. If `retry=`
-generated the ID, the stream outlives a lost connection, but not a reader that leaves on purpose.
+generated the ID, the stream outlives a lost connection, but not a reader that gives up.
 """
 
 from __future__ import annotations
@@ -146,11 +146,10 @@ class StreamAsk(OutgoingMessage):
                 f"after {self.cursor} are no longer kept"
             )
 
-    def leave(self, *, on_purpose: bool = True) -> None:
+    def leave(self, why: str) -> None:
         """Stop reading, because the reader has left or lost its connection."""
         if not self.ended:
-            is_final = on_purpose and "kept_s" in (self.options or ())  # its ID was generated
-            self.caller.stop_turn(self, wire.ABANDONED if is_final else "its reader left")
+            self.caller.stop_turn(self, why)
 
 
 class Stream:
@@ -199,7 +198,7 @@ class Stream:
         """Stop reading, and wait up to a second for the turn to end."""
         message = self._message
         if not message.ended:
-            message.leave()
+            message.leave("its reader left")
             assert message.future is not None
             await asyncio.wait([message.future])
 
@@ -214,7 +213,7 @@ class Stream:
             here = asyncio.get_running_loop()
         with suppress(RuntimeError):  # the loop is closed
             later = loop.call_soon if here is loop else loop.call_soon_threadsafe
-            later(message.leave)
+            later(message.leave, "its reader left")
 
 
 # --------------------------------------------------------------------------------------------------
@@ -504,7 +503,7 @@ class Streams:
         if pieces.end is None and activation is not None:
             if not activation.alive:
                 return False  # the agent moved before the stream started
-            may_resume = pieces.kept and why != wire.ABANDONED
+            may_resume = pieces.kept and not why.endswith(wire.ABANDONED)
             if activation.turn_of(pieces.message) is None or not may_resume:
                 if error is not None:  # the reader has not cancelled, and must not be told so
                     pieces.detach(error)

@@ -108,6 +108,13 @@ async def test_only_a_stream_that_its_caller_named_outlives_its_reader(harness, 
     assert await writer.written() == 0
 
 
+async def test_a_stream_with_retries_is_rolled_back_at_its_timeout(harness):
+    writer, there = await start(harness, "b")
+    with pytest.raises(Cancelled, match=r"its deadline passed.*rolled back"):
+        await anext(writer.options(retry=3, timeout=0.2).wait())
+    assert there.closed
+
+
 async def drain(stream: Any) -> int:
     return len([piece async for piece in stream])
 
