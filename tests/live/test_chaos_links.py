@@ -14,6 +14,7 @@ import pytest
 from quorate.chaos.control import run as control
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.faults.network import numbers
 from quorate.chaos.live.nemesis.effect_check import reasons_against
 from quorate.chaos.live.nemesis.nemesis import Nemesis
 from quorate.chaos.live.nemesis.schedule import FaultTiming, plan_of
@@ -96,6 +97,25 @@ async def test_cut_links_are_cut_and_no_others(
     assert [pair for pair, count in arrived.items() if count == 0] == [(silent, deaf)]
     await cluster.heal()
     await cluster.ready(300)
+
+
+@pytest.mark.runner(run=run_with_cluster, forward=["tmp_path"])
+async def test_a_delay_shows_before_any_ping_returns(
+    cluster: LabCluster, /, tmp_path: Path, toxiproxy_binary: Path
+) -> None:
+    async def wait_for_rtt(predicate):
+        async with asyncio.timeout(30):
+            while True:
+                counters = numbers(await cluster.counters(), ("a", "b"))
+                if counters and predicate(counters["rtt_ms"]):
+                    return
+                await asyncio.sleep(0.05)
+
+    await wait_for_rtt(lambda rtt_ms: 0 < rtt_ms < 500)
+    await cluster.links.apply({("a", "b"): Condition("stalled")})
+    await wait_for_rtt(lambda rtt_ms: rtt_ms > 500)
+    await cluster.heal()
+    await wait_for_rtt(lambda rtt_ms: rtt_ms < 500)
 
 
 @pytest.mark.runner(run=run_with_cluster, forward=["tmp_path"], hosts="abcd")

@@ -205,13 +205,15 @@ async def counters(host: Host, order: Order) -> Answer:
     wire = cast("dict[str, Any]", host.runtime.mesh.statistics())
     heard = cast("dict[str, dict[str, int]]", wire.get("heard", {}))
     links = cast("dict[str, dict[str, Any]]", wire.get("links", {}))
+    # A saturated link may return no ping during a fault, which leaves its last round trip stale.
+    delay_ms = {peer: host.runtime.mesh.delay_s(peer) * 1000 for peer in links}
     status = host.status()
     return {
         "heard": {peer: one["bytes"] for peer, one in heard.items()},
         "reads": {peer: one["reads"] for peer, one in heard.items()},
         "connections": {peer: one["connections"] for peer, one in heard.items()},
         "connects": {peer: one["connects"] for peer, one in links.items()},
-        "rtt_ms": {peer: one["rtt_last_ms"] or 0.0 for peer, one in links.items()},
+        "rtt_ms": {peer: max(links[peer]["rtt_last_ms"] or 0.0, delay_ms[peer]) for peer in links},
         "ahead_s": _clock(host).ahead_s,
         "commits_hurt": _disk(host).commits_hurt,
         "base": host.runtime.raft.journal.base_index,
