@@ -218,6 +218,9 @@ class VirtualLinks:
     def is_up(self, peer: str) -> bool:
         return peer in self._up
 
+    def on_peer_stalled(self, peer: str) -> None:
+        """Do nothing, because virtual hosts have no heartbeat thread."""
+
     def silent_s(self, peer: str) -> float:
         """Return how long the link has been blocked, as if a ping was acknowledged just before."""
         fault = self._network.links[self.host_id, peer].fault

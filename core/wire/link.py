@@ -63,6 +63,8 @@ class Link:
         self.peer_boot = b""
         self.up = False
         self.up_since_s = 0.0
+        self.kept_until_s = 0.0
+        """Until this time, silence does not end the connection, because the peer is stalled."""
         self.connects = self.bytes_out = 0
         self._ticked_at_s = self._awake_since_s = self.shared.clock.monotonic()
         self.lanes = SendQueues(self.shared.limits)
@@ -176,7 +178,7 @@ class Link:
         if not self.up:
             return
         silence = self.silent_s(now_s)
-        if silence > self.shared.limits.link_silence_max_s:
+        if silence > self.shared.limits.link_silence_max_s and now_s >= self.kept_until_s:
             self.redial(f"nothing was acknowledged for {silence:.1f} s")
         else:
             self._ping(now_s)

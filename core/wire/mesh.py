@@ -324,6 +324,13 @@ class Mesh:
         link = self._links.get(peer)
         return link is not None and link.up
 
+    def on_peer_stalled(self, peer: str) -> None:
+        """Keep the link to `peer` briefly, because its event loop cannot acknowledge pings."""
+        now_s, grace_s = self._clock.monotonic(), 2 * self._limits.ping_interval_s
+        # A peer that is still heard has only short stalls, which must not hide a broken link.
+        if (state := self._peers.get(peer)) and now_s - (state.heard_at_s() or 0.0) > grace_s:
+            state.link.kept_until_s = now_s + grace_s
+
     def silent_s(self, peer: str) -> float:
         """The seconds since `peer` acknowledged a ping, or 0 if its link is not up."""
         link = self._links.get(peer)

@@ -142,6 +142,7 @@ class StallMonitor:
             return False
         host = self._host
         self._heard_at[peer] = host.clock.monotonic()
+        host.mesh.on_peer_stalled(peer)
         if term and host.driver is not None:
             host.driver.node.elections.on_leader_stalled(peer, term)
         if lease:

@@ -32,6 +32,8 @@ pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
 STALL_S = 4
 """A host that is silent for 1.5 s loses its agents."""
+LONG_STALL_S = 8
+"""A link that is silent for 5 s is closed, which fails the calls on it."""
 MAX_WAIT_S = 120.0
 STANDSTILL_MAX_S = 2 * MAX_WAIT_S
 """Heartbeats that cover the wrong fault therefore outlast the test."""
@@ -116,16 +118,16 @@ async def test_a_stall_evicts_nothing_with_or_without_the_gil(tmp_path, leader, 
     async with sleeper_in_a_process(tmp_path, leader, tls=tls) as (b, _, sleeper):
         _, *placement = await sleeper.sleep(0)
         assert placement[0] == "a"
-        assert await sleeper.sleep(STALL_S, holds_gil=True) == [2, *placement]
-        assert await sleeper.sleep(STALL_S) == [3, *placement]
+        assert await sleeper.sleep(LONG_STALL_S, holds_gil=True) == [2, *placement]
+        assert await sleeper.sleep(LONG_STALL_S) == [3, *placement]
         assert "host a were evicted" not in (await b.health(timeout=10)).text
 
 
 async def test_without_the_child_only_the_gil_evicts_and_health_says_why(tmp_path):
     async with sleeper_in_a_process(tmp_path, has_child=False) as (b, _, sleeper):
         _, *placement = await sleeper.sleep(0)
-        assert await sleeper.sleep(STALL_S) == [2, *placement]
-        sleeper.tell.sleep(2 * STALL_S, holds_gil=True)
+        assert await sleeper.sleep(LONG_STALL_S) == [2, *placement]
+        sleeper.tell.sleep(LONG_STALL_S, holds_gil=True)
         await until_failed_over(b)
 
         async def names_the_setting():

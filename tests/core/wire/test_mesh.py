@@ -275,6 +275,23 @@ async def test_a_heartbeat_thread_is_heard_and_takes_no_place() -> None:
         assert not b.heard.problems and not a.heard.problems
 
 
+@pytest.mark.parametrize("is_still_heard", [True, False])
+async def test_reports_of_stalls_do_not_hide_a_broken_link(is_still_heard) -> None:
+    a, b = make("a"), make("b")
+    async with cluster(a, b):
+        b._peers["a"].inbound._transport.pause_reading()
+        if not is_still_heard:
+            b._ticker.cancel()
+
+        def is_closed():
+            # Short stalls can recur forever, but the heartbeats of one long stall end.
+            if is_still_heard or a.silent_s("b") < 2 * QUICK.link_silence_max_s:
+                a.on_peer_stalled("b")
+            return "b" in a.heard.downs
+
+        await until(is_closed, "the link closes")
+
+
 async def test_messages_that_wait_for_the_window_are_sent_at_close() -> None:
     a, b = make("a"), make("b")
     async with cluster(a, b):
