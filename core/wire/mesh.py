@@ -327,8 +327,9 @@ class Mesh:
     def on_peer_stalled(self, peer: str) -> None:
         """Keep the link to `peer` briefly, because its event loop cannot acknowledge pings."""
         now_s, grace_s = self._clock.monotonic(), 2 * self._limits.ping_interval_s
-        # A peer that is still heard has only short stalls, which must not hide a broken link.
-        if (state := self._peers.get(peer)) and now_s - (state.heard_at_s() or 0.0) > grace_s:
+        state, acknowledged_at_s = self._peers.get(peer), now_s - self.silent_s(peer)
+        # If the peer has run since then without acknowledging, the link itself is broken.
+        if state is not None and (state.heard_at_s() or 0.0) < acknowledged_at_s + grace_s:
             state.link.kept_until_s = now_s + grace_s
 
     def silent_s(self, peer: str) -> float:

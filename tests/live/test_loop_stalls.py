@@ -164,7 +164,7 @@ async def test_a_stalled_host_behind_a_silent_proxy_fails_over(tmp_path, toxipro
         async with sleeper_in_a_process(tmp_path, "b", peers, dial) as (b, _, sleeper):
             sleeper.tell.sleep(int(STANDSTILL_MAX_S), holds_gil=True)
             await asyncio.sleep(STALL_S)
-            assert (await b.agents.whereis("s")).host == "a"
+            assert (await b.agents.whereis("s", timeout=2)).host == "a"
             await links.apply(
                 {pair: Condition("black_hole") for pair in links.pairs if "a" in pair}
             )

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import errno
+import math
 import socket
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -275,21 +277,26 @@ async def test_a_heartbeat_thread_is_heard_and_takes_no_place() -> None:
         assert not b.heard.problems and not a.heard.problems
 
 
-@pytest.mark.parametrize("is_still_heard", [True, False])
-async def test_reports_of_stalls_do_not_hide_a_broken_link(is_still_heard) -> None:
-    a, b = make("a"), make("b")
+@pytest.mark.parametrize(("stall_s", "closed_after_s"), [(1, 6), (3, 6), (60, 22)])
+async def test_a_stall_keeps_a_silent_link_until_the_peer_runs_or_its_heartbeats_end(
+    monkeypatch, stall_s, closed_after_s
+) -> None:
+    a, b = make("a", limits=WireLimits()), make("b", limits=WireLimits())
     async with cluster(a, b):
-        b._peers["a"].inbound._transport.pause_reading()
-        if not is_still_heard:
-            b._ticker.cancel()
-
-        def is_closed():
-            # Short stalls can recur forever, but the heartbeats of one long stall end.
-            if is_still_heard or a.silent_s("b") < 2 * QUICK.link_silence_max_s:
-                a.on_peer_stalled("b")
-            return "b" in a.heard.downs
-
-        await until(is_closed, "the link closes")
+        peer, redials = a._peers["b"], []
+        start_s = now_s = math.ceil(a._clock.monotonic())
+        peer.link.liveness.acknowledged_at_s = start_s
+        with monkeypatch.context() as patch:
+            patch.setattr(a, "_clock", SimpleNamespace(monotonic=lambda: now_s))
+            patch.setattr(peer.link, "redial", lambda why: redials.append(now_s - start_s))
+            for elapsed_s in range(30):
+                now_s = start_s + elapsed_s
+                if elapsed_s <= 20:
+                    a.on_peer_stalled("b")
+                if elapsed_s % stall_s == 0:
+                    peer.inbound.heard_at_s = now_s
+                peer.link.on_tick(now_s)
+        assert redials[0] == closed_after_s
 
 
 async def test_messages_that_wait_for_the_window_are_sent_at_close() -> None:
