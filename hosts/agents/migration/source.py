@@ -201,73 +201,84 @@ class MigrationSource:
         """Move an agent of this host. Returns None if another move came first: ask again."""
         await self._find_host(record, to, until)
         with self.runs.gate.moving(record.name):
-            name, gate, left_s = record.name, self.runs.gate, until - self._now()
-            streams_until = self._now() + STREAMS_SHARE * left_s
-            steps_until = self._now() + work_time_s(left_s)
-            await gate.wait_finished(name, steps_until)
-            self._check_steps(name, interrupts=interrupts)
-            row = await self._find_host(record, to, until)
-            activation = self.parts.activations.live.get(name)
-            if activation is not None and activation.status is Status.STARTING:
-                await asyncio.wait([activation.brought_up], timeout=max(0.0, until - self._now()))
-                activation = self.parts.activations.live.get(name)
-                if activation is not None and activation.status is Status.STARTING:
-                    raise Timeout(
-                        f"agent {name!r} was not moved: its activation did not finish in time"
-                    )
-            how = strategy or self.parts.classes.find(record.kind).cls.migration
-            if activation is not None:
-                await wait_streams(activation, streams_until)
-                activation = self.parts.activations.live.get(name)
-            current = self.parts.directory.lookup(name)
-            if name in self._moving or current is None or current.epoch != record.epoch:
-                if not interrupts:  # rebalancing gives way
-                    raise Refused(f"agent {name!r} is being moved already")
-                await self.parts.directory.wait(name, min(until, self._now() + AGAIN_S))
-                return None
-            self.on_step(name, "asked")
-            self._moving[name] = to
-            is_binding = False
-            try:
-                if how != "cold_start" and activation is not None:
-                    token = await activation.state.token()
-                    await self._ask(to, COVER, [token], until)
-                self.on_step(name, "covered")
-                while activation is not None:
-                    await stand_still(
-                        activation, until, streams_until=streams_until, interrupts=interrupts
-                    )
-                    if not gate.delays(name, steps_until):
-                        break
-                    # A turn awaited a run, which has therefore started another step.
-                    activation.become(LifecycleEvent.STAYS)
-                    activation.resume()
-                    await gate.wait_finished(name, steps_until)
-                self.on_step(name, "quiesced")
-                checkpoint = await checkpoint_of(activation, how)
-                self.on_step(name, "checkpointed")
-                await self._ask(to, PREPARE, [name, record.life, record.kind, checkpoint], until)
-                await self.carry(name, record.life, to, until)
-                self._check_steps(name, interrupts=interrupts)
-                await self.runs.interrupt([name], f"its agent had to move to host {to!r}")
-                self.on_step(name, "prepared")
-                if activation is not None:
-                    activation.give_away()
-                is_binding = True
-                bound = await self._bind(record, row, until)
-            except BaseException as error:
-                await self._stay(record, activation, to)
-                if isinstance(error, OutcomeUnknown) and not is_binding:
-                    raise NotCommitted(f"agent {name!r} was not moved: {error}") from error
-                raise
-            self.on_step(name, "bound")
-            self._leave(record, bound)
-            self.on_step(name, "handed_on")
-            return Location(bound.host, bound.epoch, "active")
+            return await self._hand_over(record, to, strategy, until, interrupts=interrupts)
 
     def _check_steps(self, name: str, *, interrupts: bool) -> None:
         if name in self.runs.gate.running and not interrupts:
             raise Timeout(f"agent {name!r}: a step is still running, and it was not moved")
+
+    async def _hand_over(
+        self,
+        record: AgentRecord,
+        to: str,
+        strategy: str | None,
+        until: float,
+        *,
+        interrupts: bool,
+    ) -> Location | None:
+        name, gate, left_s = record.name, self.runs.gate, until - self._now()
+        streams_until = self._now() + STREAMS_SHARE * left_s
+        steps_until = self._now() + work_time_s(left_s)
+        await gate.wait_finished(name, steps_until)
+        self._check_steps(name, interrupts=interrupts)
+        row = await self._find_host(record, to, until)
+        activation = self.parts.activations.live.get(name)
+        if activation is not None and activation.status is Status.STARTING:
+            await asyncio.wait([activation.brought_up], timeout=max(0.0, until - self._now()))
+            activation = self.parts.activations.live.get(name)
+            if activation is not None and activation.status is Status.STARTING:
+                raise Timeout(
+                    f"agent {name!r} was not moved: its activation did not finish in time"
+                )
+        how = strategy or self.parts.classes.find(record.kind).cls.migration
+        if activation is not None:
+            await wait_streams(activation, streams_until)
+            activation = self.parts.activations.live.get(name)
+        current = self.parts.directory.lookup(name)
+        if name in self._moving or current is None or current.epoch != record.epoch:
+            if not interrupts:  # rebalancing gives way
+                raise Refused(f"agent {name!r} is being moved already")
+            await self.parts.directory.wait(name, min(until, self._now() + AGAIN_S))
+            return None
+        self.on_step(name, "asked")
+        self._moving[name] = to
+        is_binding = False
+        try:
+            if how != "cold_start" and activation is not None:
+                token = await activation.state.token()
+                await self._ask(to, COVER, [token], until)
+            self.on_step(name, "covered")
+            while activation is not None:
+                await stand_still(
+                    activation, until, streams_until=streams_until, interrupts=interrupts
+                )
+                if not gate.delays(name, steps_until):
+                    break
+                # A turn awaited a run, which has therefore started another step.
+                activation.become(LifecycleEvent.STAYS)
+                activation.resume()
+                await gate.wait_finished(name, steps_until)
+            self.on_step(name, "quiesced")
+            checkpoint = await checkpoint_of(activation, how)
+            self.on_step(name, "checkpointed")
+            await self._ask(to, PREPARE, [name, record.life, record.kind, checkpoint], until)
+            await self.carry(name, record.life, to, until)
+            self._check_steps(name, interrupts=interrupts)
+            await self.runs.interrupt([name], f"its agent had to move to host {to!r}")
+            self.on_step(name, "prepared")
+            if activation is not None:
+                activation.give_away()
+            is_binding = True
+            bound = await self._bind(record, row, until)
+        except BaseException as error:
+            await self._stay(record, activation, to)
+            if isinstance(error, OutcomeUnknown) and not is_binding:
+                raise NotCommitted(f"agent {name!r} was not moved: {error}") from error
+            raise
+        self.on_step(name, "bound")
+        self._leave(record, bound)
+        self.on_step(name, "handed_on")
+        return Location(bound.host, bound.epoch, "active")
 
     async def _find_host(self, record: AgentRecord, to: str, until: float) -> HostRow:
         """Return the row of `to` if that host can run the agent. Raises `NotFound`, `Refused`."""
