@@ -102,7 +102,7 @@ class Node:
     async def status(self, command: Command) -> dict[str, Any]:
         leader = self._store._getLeader()
         return {
-            "leads": bool(self._store._isLeader()),
+            "role": "leader" if self._store._isLeader() else "follower",
             "leader": None if leader is None else str(leader),
             "ready": bool(self._store.isReady()),
         }

@@ -6,15 +6,19 @@ stays true after an election.
 
 from __future__ import annotations
 
+import asyncio
+import time
 from abc import abstractmethod
 from dataclasses import asdict, dataclass
 from typing import Any, ClassVar, Literal
 
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.processes import HOSTS, Processes
+from quorate.chaos.process.errors import ChildFailed
 
 Where = Literal["leader", "elsewhere", "spread"]
 LEADER_POLL_S = 0.05
+START_TIMEOUT_S = 30.0
 
 
 class Missing(Exception):
@@ -86,3 +90,20 @@ class System(Processes):
     async def _load_at(self, hosts: list[str], work: Work) -> Load:
         """Run the load at these hosts together, by default embedded in their processes."""
         return together(await self._shared_load("load", hosts, work.fields()))
+
+
+class EmbeddedSystem(System):
+    """A system that runs as a library in each host's worker process."""
+
+    async def status(self, host: str) -> dict[str, Any]:
+        """Return the worker's status, which includes its Raft `role`."""
+        return await self.children[host].call("status", timeout_s=10.0)
+
+    async def leader(self) -> str:
+        until = time.monotonic() + START_TIMEOUT_S
+        while time.monotonic() < until:
+            for host in self.children:
+                if (await self.status(host))["role"] == "leader":
+                    return host
+            await asyncio.sleep(LEADER_POLL_S)
+        raise ChildFailed(f"no host leads after {START_TIMEOUT_S:g} s")

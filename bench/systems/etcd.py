@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.bench.load.closed_loop import Load
-from quorate.bench.systems.base import LEADER_POLL_S, Missing, System, Work
+from quorate.bench.systems.base import LEADER_POLL_S, START_TIMEOUT_S, Missing, System, Work
 from quorate.bench.systems.peer_python import cache_folder
 from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.chaos.process.errors import ChildFailed
@@ -25,7 +25,6 @@ from quorate.core.wire.port_allocator import free_addresses
 
 CLIENT = Path(__file__).parent.parent / "peers" / "etcd_load"
 BUILD_TIMEOUT_S = 600.0
-START_TIMEOUT_S = 30.0
 
 
 def client_binary() -> Path:

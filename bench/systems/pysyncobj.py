@@ -9,19 +9,15 @@ not.
 from __future__ import annotations
 
 import asyncio
-import time
 from importlib.metadata import version
 from typing import Any, ClassVar
 
-from quorate.bench.systems.base import LEADER_POLL_S, System
+from quorate.bench.systems.base import LEADER_POLL_S, START_TIMEOUT_S, EmbeddedSystem
 from quorate.bench.systems.processes import HOSTS
 from quorate.chaos.process.child import python_command
-from quorate.chaos.process.errors import ChildFailed
-
-START_TIMEOUT_S = 30.0
 
 
-class PySyncObj(System):
+class PySyncObj(EmbeddedSystem):
     """The default configuration."""
 
     name = "pysyncobj"
@@ -60,20 +56,8 @@ class PySyncObj(System):
 
     async def _wait_ready(self) -> None:
         for host in HOSTS:
-            while not (await self._status(host))["ready"]:  # noqa: ASYNC110 - a process is asked
+            while not (await self.status(host))["ready"]:  # noqa: ASYNC110 - a process is asked
                 await asyncio.sleep(LEADER_POLL_S)
-
-    async def _status(self, host: str) -> dict[str, Any]:
-        return await self.children[host].call("status", timeout_s=10.0)
-
-    async def leader(self) -> str:
-        until = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < until:
-            for host in HOSTS:
-                if (await self._status(host))["leads"]:
-                    return host
-            await asyncio.sleep(LEADER_POLL_S)
-        raise ChildFailed(f"no node leads after {START_TIMEOUT_S:g} s")
 
 
 class PySyncObjUnbatched(PySyncObj):

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-import time
 from pathlib import Path
 from typing import Any, ClassVar
 
-from quorate.bench.systems.base import LEADER_POLL_S, System
+from quorate.bench.systems.base import START_TIMEOUT_S, EmbeddedSystem
 from quorate.bench.systems.processes import HOSTS
 from quorate.chaos.process.child import Child, python_command
-from quorate.chaos.process.errors import ChildFailed
 from quorate.core.version import VERSION
 
-START_TIMEOUT_S = 30.0
 CAUGHT_UP_POLL_S = 0.05
 
 
-class RaftGroup(System):
+class RaftGroup(EmbeddedSystem):
     """The quorate group under test. The other quorate groups derive from this class."""
 
     name = "quorate"
@@ -68,19 +65,6 @@ class RaftGroup(System):
     async def wait_ready(self, timeout_s: float = START_TIMEOUT_S) -> None:
         """Wait until every running host serves."""
         await self.all("ready", self.children, timeout_s=timeout_s + 5, within_s=timeout_s)
-
-    async def status(self, host: str) -> dict[str, Any]:
-        return await self.children[host].call("status", timeout_s=10.0)
-
-    async def leader(self) -> str:
-        until = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < until:
-            for host in self.children:
-                status = await self.status(host)
-                if status["role"] == "leader":
-                    return host
-            await asyncio.sleep(LEADER_POLL_S)
-        raise ChildFailed(f"no host leads after {START_TIMEOUT_S:g} s")
 
     async def wait_caught_up(self, host: str, timeout_s: float) -> None:
         """Wait until `host` has applied the leader's committed entries. Raises `TimeoutError`."""

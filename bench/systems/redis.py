@@ -15,11 +15,10 @@ import subprocess
 from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load
-from quorate.bench.systems.base import LEADER_POLL_S, Missing, System, Work
+from quorate.bench.systems.base import LEADER_POLL_S, START_TIMEOUT_S, Missing, System, Work
 from quorate.bench.systems.processes import HOSTS, run_load
 from quorate.chaos.process.errors import ChildFailed
 
-START_TIMEOUT_S = 30.0
 PRIMARY, REPLICAS = HOSTS[0], HOSTS[1:]
 
 
