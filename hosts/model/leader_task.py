@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from quorate.core.error_logging import FAILING_ITEMS_MAX
 from quorate.core.errors import QuorateError
-from quorate.core.tasks import start_task
+from quorate.core.group.task_set import TaskSet
 from quorate.hosts.model.context import AgentContext
 
 T = TypeVar("T")
@@ -27,8 +27,7 @@ class LeaderTask:
     def __init__(self, context: AgentContext, name: str) -> None:
         self._context = context
         self._group = context.group
-        self._name = name
-        self._task: asyncio.Task[None] | None = None
+        self._rounds = TaskSet(context.group.own_loop, name)
         self._failing: set[str] = set()
         """What this task has reported as failed."""
         self._empty_at = -1
@@ -47,10 +46,10 @@ class LeaderTask:
             self._on_not_leading()
         elif self._group.time.is_stale:
             return  # every kind of work compares stored times with the present
-        elif (self._task is None or self._task.done()) and self._may_have_work():
+        elif not self._rounds and self._may_have_work():
             work = self._round()
             if work is not None:
-                self._task = start_task(self._context.loop, work, name=self._name)
+                self._rounds.spawn(work)
 
     def _may_have_work(self) -> bool:
         machine, spaces = self._group.machine, self.namespaces
@@ -75,9 +74,7 @@ class LeaderTask:
         return done
 
     def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
+        self._rounds.cancel()
 
     async def wait_stopped(self) -> None:
-        if self._task is not None:
-            await asyncio.gather(self._task, return_exceptions=True)
+        await asyncio.gather(*self._rounds, return_exceptions=True)

@@ -16,8 +16,8 @@ from quorate.core import codec
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.group import Group
+from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.core.tasks import start_task
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.occupancy import demand_of
@@ -55,7 +55,6 @@ class Balancer:
 
     group: Group
     candidates: Candidates
-    loop: asyncio.AbstractEventLoop
     _: KW_ONLY
     move: MoveAgent
     is_quiet: Callable[[], bool]
@@ -63,7 +62,7 @@ class Balancer:
     def __post_init__(self) -> None:
         self._now = self.group.clock.monotonic
         self._timer = NO_TIMER
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = TaskSet(self.group.own_loop, "balancer")
         self._hosts: frozenset[tuple[str, int, bool]] = frozenset()
         self._calm_since: float | None = None
         self._levelled: frozenset[str] = frozenset()
@@ -94,12 +93,10 @@ class Balancer:
 
     def stop(self) -> None:
         self._timer.cancel()
-        if self._task is not None:
-            self._task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        if self._task is not None:
-            await asyncio.gather(self._task, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     # --- scheduling -------------------------------------------------------------------------------
 
@@ -120,11 +117,11 @@ class Balancer:
 
     def step_if_due(self) -> None:
         """Take the next step, if it is time for one."""
-        if not self.calm or (self._task is not None and not self._task.done()):
+        if not self.calm or self._tasks:
             return
         moves = self.step()
         if moves:
-            self._task = start_task(self.loop, self._go(moves), name="balancer")
+            self._tasks.spawn(self._go(moves))
 
     def step(self) -> list[Move]:
         """Return the moves to make now."""

@@ -20,9 +20,9 @@ from typing import Any, Final
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Refused
 from quorate.core.group.agent_commands import Bindings
+from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
 from quorate.core.retry import backoff_s
-from quorate.core.tasks import start_task
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
@@ -64,7 +64,7 @@ class FailoverPlacer:
         self.group = self.context.group
         self._up_at: dict[str, float] = {}
         self._leads_since: float | None = None
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = TaskSet(self.group.own_loop, "placer")
         self._again = NO_TIMER
         self._again_at = float("inf")
         self._all = True
@@ -148,12 +148,12 @@ class FailoverPlacer:
         self._again = self.group.scheduler.call_later(delay_s, self._begin)
 
     def _begin(self) -> None:
-        if self._task is not None and not self._task.done():
+        if self._tasks:
             self._again = self.group.scheduler.call_later(BACKOFF_MIN_S, self._begin)
             return
         self._again, self._again_at = NO_TIMER, float("inf")
         if not self._stopped and self.group.leads:
-            self._task = start_task(self.context.loop, self._pass(), name="placer")
+            self._tasks.spawn(self._pass())
 
     def _plan_next(self, took_s: float, *, everything: bool) -> None:
         """Schedule the next pass if agents remain, backing off while passes make no progress."""
@@ -337,17 +337,15 @@ class FailoverPlacer:
     @property
     def idle(self) -> bool:
         """Whether every agent was placed at the last check."""
-        return not self.waiting and (self._task is None or self._task.done())
+        return not self.waiting and not self._tasks
 
     def stop(self) -> None:
         self._stopped = True
         self._again.cancel()
-        if self._task is not None:
-            self._task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        if self._task is not None:
-            await asyncio.gather(self._task, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def statistics(self) -> dict[str, Any]:
         return {

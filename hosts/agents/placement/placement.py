@@ -59,7 +59,7 @@ class Placement:
         self.failover = FailoverPlacer(context, bindings, self.candidates)
         self.failover.on_unplaced = MissingClasses(context, hosts).on_unplaced
         self.balancer = Balancer(
-            group, self.candidates, context.loop, move=move, is_quiet=lambda: self.failover.idle
+            group, self.candidates, move=move, is_quiet=lambda: self.failover.idle
         )
 
     # --- lifecycle and events ---------------------------------------------------------------------

@@ -19,7 +19,6 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
-from quorate.core.tasks import start_task
 from quorate.hosts.agents.state.deduplication import forget_old
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
@@ -47,7 +46,6 @@ class Cleanup:
         self._shared = shared
         self._context = context
         self._waiting: dict[str, None] = {}
-        self._runner: asyncio.Task[None] | None = None
         self._tasks = TaskSet(context.group.own_loop, "agent state cleanup")
         self._stopped = False
         self.idle = asyncio.Event()
@@ -64,9 +62,9 @@ class Cleanup:
             self._counts["dropped"] += 1
             return
         self._waiting[scope] = None
-        self.idle.clear()
-        if self._runner is None:
-            self._runner = start_task(self._context.loop, self._run(), name="agent state cleanup")
+        if self.idle.is_set():
+            self.idle.clear()
+            self._tasks.spawn(self._run())
 
     async def _run(self) -> None:
         failures, error_log = 0, self._context.group.error_log
@@ -88,7 +86,6 @@ class Cleanup:
                 self._counts["scopes"] += 1
                 error_log.succeeded(what)
                 failures = 0
-        self._runner = None
         self.idle.set()
 
     async def _clean(self, scope: str) -> None:
@@ -159,13 +156,10 @@ class Cleanup:
     def stop(self) -> None:
         """Cancel all deletions. Safe to call twice."""
         self._stopped = True
-        for task in (self._runner, *self._tasks):
-            if task is not None:
-                task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        tasks = [task for task in (self._runner, *self._tasks) if task is not None]
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def statistics(self) -> dict[str, object]:
         return {
@@ -203,22 +197,18 @@ class StateSweeper:
         self._found = found
         self._context = context
         self._next = context.group.clock.monotonic() + SWEEP_S * (0.5 + context.group.rng.random())
-        self._task: asyncio.Task[int] | None = None
+        self._tasks = TaskSet(context.group.own_loop, "agent state sweep")
         self._counts = dict.fromkeys(("sweeps", "found"), 0)
 
     def on_beat(self, now: float) -> None:
-        if now >= self._next and self._task is None:
+        if now >= self._next and not self._tasks:
             self._next = now + SWEEP_S * (0.5 + self._context.group.rng.random())
-            self._task = start_task(self._context.loop, self._run(), name="agent state sweep")
+            self._tasks.spawn(self._run())
 
-    async def _run(self) -> int:
-        try:
-            what = "the search for state that stopped agents left behind"
-            with self._context.group.error_log.attempt(what, every_s=1.5 * SWEEP_S):
-                return await self.sweep()
-            return 0
-        finally:
-            self._task = None
+    async def _run(self) -> None:
+        what = "the search for state that stopped agents left behind"
+        with self._context.group.error_log.attempt(what, every_s=1.5 * SWEEP_S):
+            await self.sweep()
 
     async def sweep(self) -> int:
         """Scan everything once, and return the number of scopes to delete."""
@@ -277,12 +267,10 @@ class StateSweeper:
             await asyncio.sleep(PAUSE_S)
 
     def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
+        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        if self._task is not None:
-            await asyncio.gather(self._task, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def statistics(self) -> dict[str, object]:
         return {f"{name}_total": count for name, count in self._counts.items()}
