@@ -218,8 +218,8 @@ class VirtualLinks:
     def is_up(self, peer: str) -> bool:
         return peer in self._up
 
-    def on_peer_stalled(self, peer: str) -> None:
-        """Do nothing, because virtual hosts have no heartbeat thread."""
+    def discount_stall(self, peer: str, stall_s: float) -> None:
+        """Do nothing, because only a blocked link counts as silent."""
 
     def silent_s(self, peer: str) -> float:
         """Return how long the link has been blocked, as if a ping was acknowledged just before."""

@@ -63,10 +63,8 @@ class Link:
         self.peer_boot = b""
         self.up = False
         self.up_since_s = 0.0
-        self.kept_until_s = 0.0
-        """Until this time, silence does not end the connection, because the peer is stalled."""
         self.connects = self.bytes_out = 0
-        self._ticked_at_s = self._awake_since_s = self.shared.clock.monotonic()
+        self._ticked_at_s = self._silent_since_s = self.shared.clock.monotonic()
         self.lanes = SendQueues(self.shared.limits)
         self._batch_bytes = self.shared.limits.chunk_bytes // 2
         self._pacer = Pacer(self.lanes)
@@ -173,19 +171,24 @@ class Link:
         late = now_s - self._ticked_at_s > 2.5 * self.shared.limits.ping_interval_s
         self._ticked_at_s = now_s
         if late:  # this host was stalled, so the peer's replies may be unread
-            self._awake_since_s = now_s
+            self._silent_since_s = now_s
             self.liveness.forget_pings()
         if not self.up:
             return
         silence = self.silent_s(now_s)
-        if silence > self.shared.limits.link_silence_max_s and now_s >= self.kept_until_s:
+        if silence > self.shared.limits.link_silence_max_s:
             self.redial(f"nothing was acknowledged for {silence:.1f} s")
         else:
             self._ping(now_s)
 
     def silent_s(self, now_s: float) -> float:
-        """Return how long nothing was acknowledged, not counting a stall of this host."""
-        return self.liveness.silent_s(max(self.up_since_s, self._awake_since_s), now_s)
+        """Return how long nothing was acknowledged, not counting stalls of either host."""
+        return self.liveness.silent_s(max(self.up_since_s, self._silent_since_s), now_s)
+
+    def discount_stall(self, stall_s: float, now_s: float) -> None:
+        """Subtract a stall from the silence and the delay."""
+        self.liveness.discount_stall(stall_s, now_s)
+        self._silent_since_s = now_s - max(0.0, self.silent_s(now_s) - stall_s)
 
     def _ping(self, now_s: float) -> None:
         number = self.liveness.ping(now_s)

@@ -26,6 +26,8 @@ class PeerLiveness:
         self.heard_at_s: float | None = None
         """When the last byte arrived on the inbound link."""
         self._pending: dict[int, float] = {}
+        self._waiting_since: dict[int, float] = {}
+        """When each pending ping was sent plus the stalls since, if there were any."""
         self._number = self._acknowledged = 0
 
     def ping(self, now_s: float) -> int:
@@ -51,9 +53,16 @@ class PeerLiveness:
             self.acknowledged_at_s, self._acknowledged = now_s, number
 
     def delay_s(self, now_s: float) -> float:
-        """Return the age of the oldest ping that has not been acknowledged, or 0."""
-        sent = (at_s for number, at_s in self._pending.items() if number > self._acknowledged)
-        return now_s - next(sent, now_s)
+        """Return the age, without stalls, of the oldest unacknowledged ping, or 0."""
+        oldest = next((number for number in self._pending if number > self._acknowledged), None)
+        return now_s - self._waiting_since.get(oldest, self._pending[oldest]) if oldest else 0.0
+
+    def discount_stall(self, stall_s: float, now_s: float) -> None:
+        """Subtract a stall from the delay of the pending pings. Their round trips include it."""
+        self._waiting_since = {
+            number: min(now_s, self._waiting_since.get(number, sent_at_s) + stall_s)
+            for number, sent_at_s in self._pending.items()
+        }
 
     def silent_s(self, since_s: float, now_s: float) -> float:
         """Return how long a link that has been up since `since_s` has gone unacknowledged."""

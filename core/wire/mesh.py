@@ -324,13 +324,10 @@ class Mesh:
         link = self._links.get(peer)
         return link is not None and link.up
 
-    def on_peer_stalled(self, peer: str) -> None:
-        """Keep the link to `peer` briefly, because its event loop cannot acknowledge pings."""
-        now_s, grace_s = self._clock.monotonic(), 2 * self._limits.ping_interval_s
-        state, acknowledged_at_s = self._peers.get(peer), now_s - self.silent_s(peer)
-        # If the peer has run since then without acknowledging, the link itself is broken.
-        if state is not None and (state.heard_at_s() or 0.0) < acknowledged_at_s + grace_s:
-            state.link.kept_until_s = now_s + grace_s
+    def discount_stall(self, peer: str, stall_s: float) -> None:
+        """Subtract a stall of either host's event loop from `silent_s` and `delay_s`."""
+        if peer in self._links:
+            self._links[peer].discount_stall(stall_s, self._clock.monotonic())
 
     def silent_s(self, peer: str) -> float:
         """The seconds since `peer` acknowledged a ping, or 0 if its link is not up."""

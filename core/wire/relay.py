@@ -9,6 +9,7 @@ Invariants:
 - A sender numbers its routes to each target. The target drops a message from an earlier route once
   it has received one from a later route, so a change of route does not reorder messages.
 - A change of route that may have lost messages is reported like a reconnect: down, then up.
+- The time in which an event loop on a link or route is stalled does not count as silence.
 - A route is full, like a lane of a link, while its target has not confirmed a window of bytes. The
   intermediate host can therefore keep the messages for which its own link has no room.
 """
@@ -192,16 +193,25 @@ class Relay:
         links = self.links
         return [via for via in links.peers if RELAY in links.about(via) and is_usable(via)]
 
+    def discount_stall(self, host: str, stall_s: float) -> None:
+        """Extend the timeouts of the links and routes that waited for the event loop of `host`."""
+        for peer in self.links.peers if host == self.host_id else [host]:
+            self.links.discount_stall(peer, stall_s)
+        for route in self._routes.values():
+            if host in (self.host_id, route.via):
+                route.confirmed_at = min(self.clock.monotonic(), route.confirmed_at + stall_s)
+        for sender in self._forwarded.get(host, ()):  # the heartbeats may not reach it
+            self._post(sender, sender, {"from": host, "stalled": True})
+
     def _check_routes(self) -> None:
         self._timer = self.scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
         self._checks += 1
         now = self.clock.monotonic()
         # Offers wait for this check, by which time a peer that was only stalled has acknowledged.
         offers, self._offers = self._offers, {}
-        late_s = max(0.0, now - self._checked_at - CHECK_INTERVAL_S)
+        self.discount_stall(self.host_id, max(0.0, now - self._checked_at - CHECK_INTERVAL_S))
         self._checked_at = now
         for peer, route in list(self._routes.items()):
-            route.confirmed_at = min(now, route.confirmed_at + late_s)  # this host's own stall
             if now - route.confirmed_at > SILENCE_MAX_S:
                 self._reset_route(peer, None)
                 continue
@@ -341,8 +351,11 @@ class Relay:
             self._post(peer, sender, {"echo": message["probe"]})
         elif "echo" in message:
             self._on_echo(peer, sender, message["echo"])
-        elif "lost" in message and sender in self._routes and self._routes[sender].via == peer:
-            self._reset_route(sender, None)
+        elif (route := self._routes.get(sender)) is not None and route.via == peer:
+            if "lost" in message:
+                self._reset_route(sender, None)
+            elif "stalled" in message:
+                route.confirmed_at = self.clock.monotonic()
 
     def _accept(self, sender: str, message: Message) -> None:
         """Deliver a message, unless one from a later route has overtaken it."""

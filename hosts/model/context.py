@@ -60,6 +60,7 @@ class AgentSettings:
     """The maximum number of unanswered asks from this host."""
     dead_letters_max: int = 1000
     drain_timeout_s: float = 30.0
+    standstill_max_s: float = 5.0
 
 
 @dataclass(frozen=True, slots=True)

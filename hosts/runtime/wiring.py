@@ -113,6 +113,7 @@ def agent_settings_of(settings: Settings) -> AgentSettings:
         capacity=dict(settings.capacity),
         calls_pending_max=settings.calls_pending_max,
         drain_timeout_s=settings.drain_timeout_s,
+        standstill_max_s=settings.standstill_max_s,
     )
 
 

@@ -20,12 +20,13 @@ from quorate.core.raft.driver import RaftDriver
 from quorate.core.wire import heartbeat_threads
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
+from quorate.core.wire.relay import Relay
 from quorate.hosts.agents.engine import AgentEngine
 from quorate.hosts.agents.health.watchdog import Watchdog
 from quorate.hosts.runtime.wiring import tls_files_of
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.stalls.heartbeat_process import PULSE_S, HeartbeatProcess
-from quorate.hosts.stalls.heartbeat_thread import Heartbeat, HeartbeatThread
+from quorate.hosts.stalls.heartbeat_thread import BEGIN_S, Heartbeat, HeartbeatThread
 
 STANDS: Final = "stands"
 
@@ -41,6 +42,7 @@ class MonitoredHost(Protocol):
     loop: asyncio.AbstractEventLoop
     clock: Clock
     mesh: Links
+    relay: Relay
     lease_keeper: LeaseKeeper
     driver: RaftDriver | None
     agents: AgentEngine
@@ -140,11 +142,13 @@ class StallMonitor:
         term, lease = message.get("term"), message.get("lease")
         if type(term) is not int or type(lease) is not int:
             return False
-        host = self._host
-        self._heard_at[peer] = host.clock.monotonic()
-        host.mesh.on_peer_stalled(peer)
-        if term and host.driver is not None:
+        host, now = self._host, self._host.clock.monotonic()
+        # A heartbeat proves only that the peer was stalled for the last `BEGIN_S`.
+        host.relay.discount_stall(peer, min(BEGIN_S, now - self._heard_at.get(peer, float("-inf"))))
+        self._heard_at[peer] = now
+        if term and host.driver is not None and host.driver.node.leader == peer:
             host.driver.node.elections.on_leader_stalled(peer, term)
+            host.agents.host_lease.on_leader_stalled()
         if lease:
             host.lease_keeper.on_keepalive(peer, [[lease]], lambda _: None)
         return True

@@ -51,6 +51,15 @@ class Sleeper(quorate.Agent):
         self.slept += 1
         return [self.slept, self.host_id, self.epoch]
 
+    async def wait(self, seconds: float) -> str:
+        await asyncio.sleep(seconds)
+        return self.host_id
+
+    async def sleep_repeatedly(self, seconds: float, times: int) -> None:
+        for _ in range(times):
+            time.sleep(seconds)  # noqa: ASYNC251 - the stall under test
+            await asyncio.sleep(0)
+
     async def heartbeat_process(self) -> int | None:
         process = quorate.host_of(self).runtime.stall_monitor._heartbeat_process
         return process._child.pid if process.is_ready() else None
@@ -121,6 +130,38 @@ async def test_a_stall_evicts_nothing_with_or_without_the_gil(tmp_path, leader, 
         assert await sleeper.sleep(LONG_STALL_S, holds_gil=True) == [2, *placement]
         assert await sleeper.sleep(LONG_STALL_S) == [3, *placement]
         assert "host a were evicted" not in (await b.health(timeout=10)).text
+
+
+@pytest.mark.parametrize("leader", ["a", "c"])
+async def test_consecutive_stalls_fail_no_call_and_evict_no_agent_on_any_host(tmp_path, leader):
+    async with sleeper_in_a_process(tmp_path, leader) as (b, _, sleeper):
+        bystander = await b.agents.start(Sleeper, "bystander", hints={"host": "b"})
+        placements = [(await agent.sleep(0))[1:] for agent in (sleeper, bystander)]
+        await sleeper.sleep_repeatedly(2.3, 8)
+        assert [(await agent.sleep(0))[1:] for agent in (sleeper, bystander)] == placements
+
+
+@pytest.mark.parametrize("callee", ["a", "c"], ids=["target", "relay"])
+async def test_a_relayed_call_survives_a_stall_on_its_route(tmp_path, toxiproxy_binary, callee):
+    peers = dict(zip("abc", free_addresses(3), strict=True))
+    via = "c" if callee == "a" else "a"
+    async with ToxiproxyServer(toxiproxy_binary) as server:
+        links = ProxyLinks(server, peers, free_ports(6))
+        await links.open()
+        dial = {a: {b: links.dialled[a, b] for b in peers if b != a} for a in peers}
+        async with sleeper_in_a_process(tmp_path, via, peers, dial) as (b, _, sleeper):
+            waiter = await b.agents.start(Sleeper, "waiter", hints={"host": callee})
+            await links.apply(
+                {pair: Condition("black_hole") for pair in links.pairs if via not in pair}
+            )
+
+            async def is_relayed():
+                with suppress(quorate.Unavailable):
+                    return await waiter.options(timeout=1).wait(0)
+
+            await until(is_relayed)
+            answer, _ = await asyncio.gather(waiter.wait(STALL_S), sleeper.sleep(STALL_S))
+            assert answer == callee
 
 
 async def test_without_the_child_only_the_gil_evicts_and_health_says_why(tmp_path):

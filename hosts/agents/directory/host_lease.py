@@ -51,7 +51,10 @@ JOIN_TIMEOUT_S: Final = 15.0
 LATE_WAIT_S: Final = 30.0
 """How long a confirmation is awaited after it has become useless, to learn that it is late."""
 LATE_MAX_S: Final = 5.0
-"""A lease is given up when confirmations have come too late, and none promptly, for this long."""
+"""A lease is given up when confirmations have come too late, and none promptly, for this long.
+
+A higher `standstill_max_s` replaces it, because consecutive stalls delay confirmations too.
+"""
 
 Listener = Callable[[str], None]
 """Called with "held", "doubtful" or "lost"."""
@@ -335,7 +338,7 @@ class HostLease:
                 self._late_since = float("inf")
             if self.state != "held":
                 self._become("held")
-        elif now - self._late_since > LATE_MAX_S:
+        elif now - self._late_since > max(LATE_MAX_S, self._context.settings.standstill_max_s):
             self._abandon()
         else:
             self._late_since = min(self._late_since, now)
@@ -367,6 +370,10 @@ class HostLease:
             if self._group.leader is not None and self.state == "doubtful":
                 self._ask(self._clock())
             self._plan()
+
+    def on_leader_stalled(self) -> None:
+        """Forget late confirmations, because the agents would wait as long on any other host."""
+        self._late_since = float("inf")
 
     def on_woke(self) -> None:
         """Check the lease after this process was suspended, because the timer may be late."""

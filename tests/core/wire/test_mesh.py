@@ -277,8 +277,8 @@ async def test_a_heartbeat_thread_is_heard_and_takes_no_place() -> None:
         assert not b.heard.problems and not a.heard.problems
 
 
-@pytest.mark.parametrize(("stall_s", "closed_after_s"), [(1, 6), (3, 6), (60, 22)])
-async def test_a_stall_keeps_a_silent_link_until_the_peer_runs_or_its_heartbeats_end(
+@pytest.mark.parametrize(("stall_s", "closed_after_s"), [(0, 6), (0.5, 11), (1, 26), (60, 26)])
+async def test_a_silent_link_is_closed_after_five_seconds_without_stalls(
     monkeypatch, stall_s, closed_after_s
 ) -> None:
     a, b = make("a", limits=WireLimits()), make("b", limits=WireLimits())
@@ -292,9 +292,7 @@ async def test_a_stall_keeps_a_silent_link_until_the_peer_runs_or_its_heartbeats
             for elapsed_s in range(30):
                 now_s = start_s + elapsed_s
                 if elapsed_s <= 20:
-                    a.on_peer_stalled("b")
-                if elapsed_s % stall_s == 0:
-                    peer.inbound.heard_at_s = now_s
+                    a.discount_stall("b", stall_s)
                 peer.link.on_tick(now_s)
         assert redials[0] == closed_after_s
 

@@ -95,3 +95,15 @@ def test_delay_is_the_age_of_the_oldest_unacknowledged_ping() -> None:
     assert reach.delay_s(4.0) == 2.0
     reach.on_ack(second, 5.0)
     assert reach.delay_s(9.0) == 0.0
+
+
+def test_a_stall_counts_for_the_round_trip_but_not_for_the_delay() -> None:
+    liveness = PeerLiveness()
+    first = liveness.ping(10.0)
+    liveness.discount_stall(1.0, 12.0)
+    liveness.ping(12.5)
+    liveness.discount_stall(1.0, 13.0)
+    assert liveness.delay_s(14.0) == 2.0
+    liveness.on_ack(first, 14.0)
+    liveness.on_pong(first, 14.0)
+    assert (liveness.delay_s(14.0), liveness.rtt_s) == (1.0, 4.0)
