@@ -9,7 +9,7 @@ Invariants:
 - A sender numbers its routes to each target. The target drops a message from an earlier route once
   it has received one from a later route, so a change of route does not reorder messages.
 - A change of route that may have lost messages is reported like a reconnect: down, then up.
-- The time in which an event loop on a link or route is stalled does not count as silence.
+- This host's stalls, and those that a peer's heartbeats report, do not count as silence.
 - A route is full, like a lane of a link, while its target has not confirmed a window of bytes. The
   intermediate host can therefore keep the messages for which its own link has no room.
 """
@@ -201,7 +201,7 @@ class Relay:
             if host in (self.host_id, route.via):
                 route.confirmed_at = min(self.clock.monotonic(), route.confirmed_at + stall_s)
         for sender in self._forwarded.get(host, ()):  # the heartbeats may not reach it
-            self._post(sender, sender, {"from": host, "stalled": True})
+            self._post(sender, sender, {"from": host, "stall_s": stall_s})
 
     def _check_routes(self) -> None:
         self._timer = self.scheduler.call_later(CHECK_INTERVAL_S, self._check_routes)
@@ -354,8 +354,8 @@ class Relay:
         elif (route := self._routes.get(sender)) is not None and route.via == peer:
             if "lost" in message:
                 self._reset_route(sender, None)
-            elif "stalled" in message:
-                route.confirmed_at = self.clock.monotonic()
+            elif isinstance(stall_s := message.get("stall_s"), float):
+                route.confirmed_at = min(self.clock.monotonic(), route.confirmed_at + stall_s)
 
     def _accept(self, sender: str, message: Message) -> None:
         """Deliver a message, unless one from a later route has overtaken it."""

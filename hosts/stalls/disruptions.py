@@ -20,6 +20,7 @@ from quorate.core.group.rpc import COMPARE, Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.agents.health.watchdog import Watchdog
+from quorate.hosts.stalls.heartbeat_thread import BEGIN_S
 from quorate.hosts.stalls.pings import SLOWER_RATIO, majority_round_trip, ping, round_trips
 
 STEADY_S: Final = 10.0
@@ -104,13 +105,14 @@ class DisruptionMonitor:
         voters = configuration.voters
         pings = {self._tasks.spawn(ping(group, voter, ANSWER_TIMEOUT_S)) for voter in voters}
         # Polls are counted instead of seconds, so that a blocked loop does not look like a link.
+        # Nor do they count while the leader's loop is blocked.
         polls_left, answers_missing = math.ceil(limit_s / POLL_S), configuration.quorum
         while 0 < answers_missing <= len(pings):
             done, pings = await asyncio.wait(
                 pings, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED
             )
             answers_missing -= sum(task.result() is not None for task in done)
-            if not done:
+            if not done and self._now() - self._raft.node.elections.stall_noticed_at > BEGIN_S * 2:
                 polls_left -= 1
                 if polls_left == 0:
                     self._found_links_slow = True

@@ -143,12 +143,14 @@ class StallMonitor:
         if type(term) is not int or type(lease) is not int:
             return False
         host, now = self._host, self._host.clock.monotonic()
-        # A heartbeat proves only that the peer was stalled for the last `BEGIN_S`.
-        host.relay.discount_stall(peer, min(BEGIN_S, now - self._heard_at.get(peer, float("-inf"))))
+        gap_s = now - self._heard_at.get(peer, float("-inf"))
         self._heard_at[peer] = now
+        # A heartbeat proves only that the peer was stalled for the last `BEGIN_S`.
+        host.relay.discount_stall(peer, min(gap_s, BEGIN_S))
         if term and host.driver is not None and host.driver.node.leader == peer:
             host.driver.node.elections.on_leader_stalled(peer, term)
-            host.agents.host_lease.on_leader_stalled()
+            # Lateness adds up over many stalls, so the time to detect each must not count either.
+            host.agents.host_lease.discount_stall(min(gap_s, 2 * BEGIN_S))
         if lease:
             host.lease_keeper.on_keepalive(peer, [[lease]], lambda _: None)
         return True

@@ -51,10 +51,7 @@ JOIN_TIMEOUT_S: Final = 15.0
 LATE_WAIT_S: Final = 30.0
 """How long a confirmation is awaited after it has become useless, to learn that it is late."""
 LATE_MAX_S: Final = 5.0
-"""A lease is given up when confirmations have come too late, and none promptly, for this long.
-
-A higher `standstill_max_s` replaces it, because consecutive stalls delay confirmations too.
-"""
+"""A lease is given up when confirmations have come too late, and none promptly, for this long."""
 
 Listener = Callable[[str], None]
 """Called with "held", "doubtful" or "lost"."""
@@ -338,10 +335,15 @@ class HostLease:
                 self._late_since = float("inf")
             if self.state != "held":
                 self._become("held")
-        elif now - self._late_since > max(LATE_MAX_S, self._context.settings.standstill_max_s):
+        elif now - self._late_since > self._late_max_s():
             self._abandon()
         else:
             self._late_since = min(self._late_since, now)
+
+    def _late_max_s(self) -> float:
+        """Return the limit on lateness. Stalls with no confirmation between them count as one."""
+        has_stalled = self._freezes.froze_since(self._late_since)
+        return max(LATE_MAX_S, self._context.settings.standstill_max_s if has_stalled else 0.0)
 
     def _expiry(self) -> float:
         return self._confirmed_at + self._ttl_s - margin_s(self._ttl_s)
@@ -371,9 +373,9 @@ class HostLease:
                 self._ask(self._clock())
             self._plan()
 
-    def on_leader_stalled(self) -> None:
-        """Forget late confirmations, because the agents would wait as long on any other host."""
-        self._late_since = float("inf")
+    def discount_stall(self, stall_s: float) -> None:
+        """Subtract a stall of the leader from the lateness, because it delays every host."""
+        self._late_since += stall_s
 
     def on_woke(self) -> None:
         """Check the lease after this process was suspended, because the timer may be late."""
