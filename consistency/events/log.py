@@ -19,7 +19,7 @@ from quorate.consistency.store.levels import PlainLevel, ReadLevel
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
 from quorate.core.background_calls import resends_refusals
-from quorate.core.errors import Stopped, UsageError
+from quorate.core.errors import UsageError
 from quorate.core.group.watch import as_type
 from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
@@ -474,12 +474,8 @@ class EventLog:
 
     async def _wait(self, notification: Notifier, length: int) -> None:
         """Wait until the log may have new events. `length` is the last known strong version."""
-        group = self._storage.group
         while not notification.is_set() and self._strong.length() == length:
-            if group.broken is not None:
-                raise group.broken
-            if group.stopped:
-                raise Stopped("the host is stopped or stopping")
+            self._storage.group.check_running()
             with self._strong.changes() as strong:
                 await notification.wait(strong.wait)
 

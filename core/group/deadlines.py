@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from quorate.core.clock import Clock, Scheduler, Timer
+from quorate.core.clock import NO_TIMER, Clock, Scheduler
 
 GRANULARITY_S = 0.02
 
@@ -46,7 +46,7 @@ class Deadlines:
         self._per_second = 1.0 / GRANULARITY_S
         self._buckets: dict[int, Bucket] = {}
         self._watchers: list[Watcher] = []
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._stopped = False
         self._expired_total = 0
         self._sweeps_total = 0
@@ -58,7 +58,7 @@ class Deadlines:
         if bucket is None:
             bucket = self._buckets[tick] = {}
         bucket[item] = None
-        if self._timer is None:
+        if self._timer is NO_TIMER:
             self.wake()
         return bucket
 
@@ -68,11 +68,11 @@ class Deadlines:
 
     def wake(self) -> None:
         """Schedule a sweep unless one is scheduled."""
-        if self._timer is None and not self._stopped:
+        if self._timer is NO_TIMER and not self._stopped:
             self._timer = self._scheduler.call_later(GRANULARITY_S, self._sweep)
 
     def _sweep(self) -> None:
-        self._timer = None
+        self._timer = NO_TIMER
         self._sweeps_total += 1
         now = self._clock.monotonic()
         tick_now = int(now * self._per_second)
@@ -93,9 +93,8 @@ class Deadlines:
     def stop(self) -> None:
         """Stop the timer permanently."""
         self._stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
+        self._timer = NO_TIMER
 
     def statistics(self) -> dict[str, object]:
         """Return the counters and the number of waiting calls."""
@@ -104,5 +103,5 @@ class Deadlines:
             "buckets": len(self._buckets),
             "expired_total": self._expired_total,
             "sweeps_total": self._sweeps_total,
-            "timer_running": self._timer is not None,
+            "timer_running": self._timer is not NO_TIMER,
         }

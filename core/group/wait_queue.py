@@ -7,7 +7,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Literal, NamedTuple, Protocol
 
-from quorate.core.errors import Stopped
 from quorate.core.group.watch import WatchSource
 from quorate.core.machine import locks
 from quorate.core.machine.records import ElectionRecord
@@ -36,10 +35,7 @@ class ClaimLease(Protocol):
 async def wait_granted(group: WatchSource, place: ClaimId, lease: ClaimLease | None) -> int | None:
     """Wait until the claim is granted and return its token, or None if it or `lease` is lost."""
     while True:
-        if group.broken is not None:
-            raise group.broken
-        if group.stopped:
-            raise Stopped("the host is stopped or stopping")
+        group.check_running()
         token = group.machine.claim_token(*place)
         if token != 0:
             return token
@@ -90,7 +86,6 @@ async def wait_elected(
         record = group.machine.election(name)
         if proclaimed(record) != seen:
             return record
-        if group.stopped:
-            raise Stopped("the host is stopped or stopping")
+        group.check_running()
         with group.subscriptions.under("election", name) as notification:
             await notification.wait()

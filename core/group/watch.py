@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any, Generic, Literal, NamedTuple, Protocol, Self, cast
 
 from quorate.core import codec, typed
-from quorate.core.errors import QuorateError, Stopped, Unreadable, UsageError
+from quorate.core.errors import QuorateError, Unreadable, UsageError
 from quorate.core.group.history_reader import SharedHistory, cost_of
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.subscriptions import Subscription, Subscriptions
@@ -67,10 +67,10 @@ class WatchSource(Protocol):
     subscriptions: Subscriptions
     history: SharedHistory
     broken: QuorateError | None
-    stopped: bool
 
     @property
     def machine(self) -> Machine: ...
+    def check_running(self) -> None: ...
 
 
 def first_revision(after: int | None, from_revision: int | None) -> int | None:
@@ -184,8 +184,7 @@ class Watch(PublicApi, Generic[V]):
             if self._has_reached_end and not self._page:
                 self._read_page()
             return
-        if group.stopped:
-            raise Stopped("the host is stopped or stopping")
+        group.check_running()
         with self._subscribe() as notification:
             self._waiting = notification
             try:

@@ -11,7 +11,7 @@ from typing import Any
 
 from quorate.core import tracing
 from quorate.core.background_calls import begin_background, end_background
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
@@ -63,7 +63,7 @@ class Member:
         self._refusal: QuorateError | None = None
         self._is_overdue = False
         """The attempt has been counted as failed, but the consumer may still finish it."""
-        self._timer: Timer | None = None
+        self._timer = NO_TIMER
         self._task: asyncio.Task[Any] | None = None
         self._handler: asyncio.Task[Any] | None = None
         self._is_asking = self._is_left = self._is_interrupted = False
@@ -193,9 +193,7 @@ class Member:
         """
         share, held = self._share, self._held
         self._held, self._task, self._is_overdue = None, None, False
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
         if held is None or share.held.pop(self._position, None) is None:
             return
         if cause is not None and isinstance(held, Row):
@@ -247,8 +245,7 @@ class Member:
         if self._is_left and may_wait and task and task.cancelling() and not task.done():
             # Before Python 3.13 a failed task group leaves this mark too. A cancelled task ends.
             ended = partial(self._on_left, may_wait=False)
-            if self._timer is not None:
-                self._timer.cancel()
+            self._timer.cancel()
             self._timer = self._transport.scheduler.call_later(CANCELLING_S, ended)
         elif self._is_left:
             self._is_left = False

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.background_calls import begin_background, end_background
+from quorate.core.clock import NO_TIMER, Timer
 from quorate.core.errors import (
     AgentNotFound,
     Cancelled,
@@ -98,11 +99,11 @@ class RunExecution:
         self._guard = activation.host.crashes.guard(
             activation, f"run {self.id}", f"the body of run {self.id!r}", suspect=suspect
         )
-        self._replay_timer: asyncio.TimerHandle | None = None
+        self._replay_timer: Timer = NO_TIMER
         self._body: Body | None = None
         self._events: EventChannel | None = None
         self._executor: LiveExecutor | None = None
-        self._deadline: asyncio.TimerHandle | None = None
+        self._deadline = NO_TIMER
         self._unfinished = ""
         self._error: BaseException | None = None
         """What the body has raised."""
@@ -197,8 +198,7 @@ class RunExecution:
 
         A result is committed before the body gets it, so a later crash is repeated by the replay.
         """
-        if self._replay_timer is not None:
-            self._replay_timer.cancel()
+        self._replay_timer.cancel()
         if self._guard is None:
             return
         sequencer = body.sequencer
@@ -353,7 +353,7 @@ class RunExecution:
         executor.on_messages(messages)  # also after the body's end, for `_takes_late_message`
         if body.sequencer.outcome.done():
             return
-        if self._deadline is None and self.journal.run.cancelled:
+        if self._deadline is NO_TIMER and self.journal.run.cancelled:
             self._deadline = self._context.loop.call_later(CLEAN_UP_S, self._cut_off, body)
             body.sequencer.cancel()
 
@@ -400,10 +400,8 @@ class RunExecution:
             self._work.release(self._work.undoing)
         if self._body is not None:
             self._body.discard()
-        if self._deadline is not None:
-            self._deadline.cancel()
-        if self._replay_timer is not None:
-            self._replay_timer.cancel()
+        self._deadline.cancel()
+        self._replay_timer.cancel()
         if self._guard is not None:
             self._guard.pause()
         self._work.pieces.stop()

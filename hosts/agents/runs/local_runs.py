@@ -14,7 +14,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
-from quorate.core.clock import Timer
+from quorate.core.clock import NO_TIMER, Timer
 from quorate.core.errors import Cancelled, NotCommitted, QuorateError, Refused, UsageError
 from quorate.core.group.cluster_time import REPORT_DELAY_MS
 from quorate.core.machine import commands, results
@@ -106,7 +106,7 @@ class LocalRuns(Deliveries):
         self._of: dict[Activation, dict[str, RunExecution]] = {}
         self._patches: dict[tuple[type, str], set[str]] = {}
         """The names that each durable method has passed to `patched` on this host."""
-        self._resting: Timer | None = None
+        self._resting = NO_TIMER
         self._starting = asyncio.Event()
         self._ties = count()
         self._backoffs: dict[str, tuple[float, Timer]] = {}
@@ -415,7 +415,7 @@ class LocalRuns(Deliveries):
     # --- unloading --------------------------------------------------------------------------------
 
     def _plan_rest(self) -> None:
-        if self._resting is None and self._live and not self._stopped:
+        if self._resting is NO_TIMER and self._live and not self._stopped:
             self._resting = self._group.scheduler.call_later(IN_MEMORY_S / 2, self._check_for_idle)
 
     def _check_for_idle(self) -> None:
@@ -430,7 +430,7 @@ class LocalRuns(Deliveries):
                         self._spawn(self._rest(running, until_ms), f"unload run {running.id}")
                 await asyncio.sleep(0)
         finally:
-            self._resting = None
+            self._resting = NO_TIMER
             self._plan_rest()
 
     async def _rest(self, running: RunExecution, until_ms: int) -> None:
@@ -466,8 +466,7 @@ class LocalRuns(Deliveries):
     def stop(self) -> None:
         """Stop all executions on this host. Safe to call twice."""
         super().stop()
-        if self._resting is not None:
-            self._resting.cancel()
+        self._resting.cancel()
         for _, timer in self._backoffs.values():
             timer.cancel()
         for running in self._live.values():

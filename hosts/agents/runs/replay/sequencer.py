@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from typing import Any, Final
 
+from quorate.core.clock import NO_TIMER
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.runs.replay.argument_checksum import checksum
 from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
@@ -97,7 +98,7 @@ class Sequencer:
         """The next timer belongs to a `wait_for` whose deadline has passed by the clock."""
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
-        self._wake_timer: asyncio.TimerHandle | None = None
+        self._wake_timer = NO_TIMER
         self._max_wait = ReplayTimeout(history, is_bounded=executor is None)
         self._scheduled = self._has_unrecorded_timeout = False
         self._last: Outcome | None = None
@@ -427,9 +428,7 @@ class Sequencer:
         return False
 
     def _wake_at(self, time: float) -> None:
-        if self._wake_timer is not None:
-            self._wake_timer.cancel()
-            self._wake_timer = None
+        self._wake_timer.cancel()
         if time < math.inf:
             self._wake_timer = self._loop.call_later(max(0.001, time - self._now()), self.wake)
 
