@@ -118,6 +118,8 @@ class AgentEngine:
         self._beats += 1
         if not parts.lease.valid():
             parts.lease.on_leader()
+            if self._context.cut_off():
+                parts.calls.on_lease("cut off")
         parts.lease.on_beat()
         parts.activations.check_for_late(now)
         parts.activations.check_for_idle(now)

@@ -142,7 +142,7 @@ async def test_consecutive_stalls_fail_no_call_and_evict_no_agent_on_any_host(tm
 
 
 @pytest.mark.parametrize("callee", ["a", "c"], ids=["target", "relay"])
-async def test_a_relayed_call_survives_a_stall_on_its_route(tmp_path, toxiproxy_binary, callee):
+async def test_a_relayed_call_survives_stalls_on_its_route(tmp_path, toxiproxy_binary, callee):
     peers = dict(zip("abc", free_addresses(3), strict=True))
     via = "c" if callee == "a" else "a"
     async with ToxiproxyServer(toxiproxy_binary) as server:
@@ -160,7 +160,7 @@ async def test_a_relayed_call_survives_a_stall_on_its_route(tmp_path, toxiproxy_
                     return await waiter.options(timeout=1).wait(0)
 
             await until(is_relayed)
-            answer, _ = await asyncio.gather(waiter.wait(STALL_S), sleeper.sleep(STALL_S))
+            answer, _ = await asyncio.gather(waiter.wait(STALL_S), sleeper.sleep_repeatedly(2.3, 6))
             assert answer == callee
 
 

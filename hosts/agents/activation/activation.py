@@ -203,6 +203,11 @@ class Activation:
         return self.status not in OVER and (self.degraded or self.anonymous or self._may_act())
 
     @property
+    def has_left(self) -> bool:
+        """Whether `holds` is false for another reason than an unconfirmed lease."""
+        return not self.alive or self._move_decided is not None
+
+    @property
     def alive(self) -> bool:
         """Whether this activation has not yet ended."""
         return self.status not in OVER

@@ -13,6 +13,7 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.background_calls import OutputGate
 from quorate.core.errors import (
     BreakerOpen,
     CircularAsk,
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
 
 S = TypeVar("S", bound=OutgoingMessage)
 LEFT_KEPT: Final = 4096
+FENCED: Final = "this host can no longer be sure that it runs the sending agent; nothing was sent"
 
 
 class Calls:
@@ -85,6 +87,9 @@ class Calls:
         """(ask, host) -> where that host forwarded it, until the notices of earlier hops arrive."""
         self._burst: dict[str, int] = {}
         """Local agent -> the tells that were held for it in this iteration of the event loop."""
+        self._lease_gate: OutputGate | None = None
+        """Holds back the messages of agents while this host's lease is in doubt."""
+        parts.lease.when_changed(self.on_lease)
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
         self.router = MessageRouter(context, parts, stand_in=stand_in)
@@ -245,13 +250,12 @@ class Calls:
             message.sender = self._program
         else:
             activation = turn.activation
-            message.gate = turn.gate if turn.gate and turn.gate.is_active else None
+            message.gates = (turn.gate,) if turn.gate and turn.gate.is_active else ()
             message.sender = Sender(self._host_id, activation.name, activation.epoch)
             if not activation.holds:
-                raise Fenced(
-                    f"agent {activation.name!r}, epoch {activation.epoch}: this host can no "
-                    "longer be sure that it runs the agent; nothing was sent"
-                )
+                if self._lease_gate is None or activation.has_left:
+                    raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
+                message.gates += (self._lease_gate,)
             if kind == "ask" and not turn.closed:
                 message.chain = (*turn.message.chain, turn.activation.name)
                 if len(message.chain) >= wire.CHAIN_NAMES_MAX:
@@ -269,13 +273,17 @@ class Calls:
         return message
 
     def _hold(self, message: OutgoingMessage, send: Callable[[str, OutgoingMessage], None]) -> bool:
-        """Call `send` once the earlier turns are committed, or return False if they already are."""
-        gate, message.gate = message.gate, None
-        if gate is None or (gate.ended.is_set() and gate.error is None):
+        """Call `send` once the message's gates have opened, or return False if they have."""
+        gates = [gate for gate in message.gates if gate.error or not gate.ended.is_set()]
+        message.gates = ()
+        if not gates:
             return False
+        gate = gates[0]
 
         def release() -> None:
-            if error := gate.error or self._stopped:
+            if closed := [gate for gate in gates if not gate.ended.is_set()]:
+                closed[0].on_ended.append(release)
+            elif error := next((gate.error for gate in gates if gate.error), self._stopped):
                 if message.kind == "tell":
                     self._on_dead(message.target, message, str(error))
                 message.fail(copy(error))
@@ -290,11 +298,17 @@ class Calls:
             gate.is_last |= cls is not None
             gate.sealed.set()
             self._admit_held(message.target, message)
-        if gate.ended.is_set():
-            release()
-        else:
-            gate.on_ended.append(release)
+        release()
         return True
+
+    def on_lease(self, state: str) -> None:
+        """Hold back agents' messages while "doubtful", send them when "held", or else fail them."""
+        gate, self._lease_gate = self._lease_gate, OutputGate() if state == "doubtful" else None
+        if gate is not None:
+            gate.error = None if state == "held" else Fenced(FENCED)
+            gate.ended.set()
+            for release in gate.on_ended:
+                release()
 
     def _admit_held(self, target: str, message: OutgoingMessage) -> None:
         """Promise a held tell room. Raises `MailboxFull` if even an empty mailbox had none."""
@@ -306,7 +320,7 @@ class Calls:
         message.options = {**(message.options or {}), HELD: True}
 
     def _send(self, target: str, message: OutgoingMessage) -> None:
-        if message.gate is not None and self._hold(message, self._send_deferred):
+        if message.gates and self._hold(message, self._send_deferred):
             return
         activation = self._live.get(target)
         if (
@@ -443,6 +457,7 @@ class Calls:
         if self._stopped is not None:
             return
         self._stopped = error or Stopped("the host is stopped or stopping")
+        self.on_lease("stopped")
         self._retries.stop()
         self.guaranteed.stop()
         for message in list(self._pending.values()):

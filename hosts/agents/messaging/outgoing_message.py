@@ -64,7 +64,7 @@ class OutgoingMessage(Message):
         "asked_at",
         "bucket",
         "caller",
-        "gate",
+        "gates",
         "known",
         "peer",
         "route",
@@ -87,8 +87,8 @@ class OutgoingMessage(Message):
         """The route that it took, until it is known to have arrived."""
         self.turn: Turn | None = None
         """The turn that waits for it."""
-        self.gate: OutputGate | None = None
-        """The commit that must succeed before it is sent."""
+        self.gates: tuple[OutputGate, ...] = ()
+        """The commit and the confirmation of the lease that must succeed before it is sent."""
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.known: ProxyTypeInfo | None = None

@@ -72,8 +72,7 @@ class Timers:
     ) -> Timer:
         """Run `work` after `after` seconds, and then every `every` seconds.
 
-        Raises `UsageError`, `LimitExceeded`, or `Fenced` if the host cannot be sure that it runs
-        the agent.
+        Raises `UsageError`, `LimitExceeded`, or `Fenced` if the agent has left this host.
         """
         if not callable(work):
             raise UsageError(f"timer(work): give it a function without arguments, not {work!r:.60}")
@@ -81,7 +80,7 @@ class Timers:
             raise UsageError("timer() needs after= or every=")
         _check("after", after, 0.0)
         _check("every", every, EVERY_MIN_S)
-        if self._stopped or not activation.holds:
+        if self._stopped or activation.has_left:
             raise Fenced(f"agent {activation.name!r}: this host cannot be sure that it runs it")
         carried = tracing.capture()
         own = self._of.setdefault(activation, {})

@@ -288,3 +288,20 @@ async def test_equally_slow_links_stay_in_use_when_one_is_busy(
             await asyncio.sleep(0.5)  # tidy-ok: virtual time
         assert not caller.runtime.relay._route_numbers
         assert not owner.runtime.relay._route_numbers
+
+
+@pytest.mark.parametrize(("stall_s", "is_kept"), [(0.05, False), (0.2, True)])
+async def test_only_the_targets_stalls_extend_a_silent_route(stall_s: float, is_kept: bool) -> None:
+    async with followers() as (network, caller, owner, recorder):
+        network.block(network.links[caller.id, owner.id], 0.0)
+        await asyncio.sleep(2)  # tidy-ok: virtual time
+        await recorder.recorded()
+        owner.runtime.relay.on_message = lambda peer, message: None
+        notice = {"type": "relay", "from": owner.id, "to": caller.id, "lane": 0, "stall_s": stall_s}
+        for _ in range(20):
+            caller.runtime.relay.on_message(caller.leader, notice)
+            await asyncio.sleep(0.2)  # tidy-ok: virtual time
+        assert caller.runtime.relay.is_up(owner.id) is is_kept
+        await asyncio.sleep(2)  # tidy-ok: virtual time
+        assert not caller.runtime.relay.is_up(owner.id)
+        del owner.runtime.relay.on_message

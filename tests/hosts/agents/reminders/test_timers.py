@@ -111,18 +111,17 @@ async def test_a_timer_ends_with_its_activation(harness: FakeCluster, /) -> None
 
 
 async def test_no_turn_begins_while_the_host_may_not_act(harness: FakeCluster, /) -> None:
-    """A timer of an old epoch does nothing: not when it is due, not when it is set."""
-
     clock = await clock_of(harness)
     clock.timer(clock.tick, every=1)
     harness.a.host_lease.believes = False
+    late_ticks = []
+    clock.timer(lambda: late_ticks.append(1), after=1)
     await harness.pass_time(10)
-    assert clock.ticks == []
-    with pytest.raises(Fenced):
-        clock.timer(clock.tick, every=1)
+    assert clock.ticks == late_ticks == []
     harness.a.host_lease.believes = True
     harness.a.live["x"].nudge()
     await harness.pass_time(1.5)
+    assert late_ticks == [1]
     assert len(clock.ticks) == 2  # the delayed one, and then on schedule
 
 

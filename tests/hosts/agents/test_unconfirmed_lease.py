@@ -1,0 +1,129 @@
+"""What happens while the confirmations of a host's lease are late."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+
+pytestmark = pytest.mark.runner(run=run)
+
+DOUBT_S = 2.0
+"""After this long without a confirmation, the lease is in doubt."""
+
+
+async def sleep(seconds):
+    await asyncio.sleep(seconds)  # tidy-ok: virtual time
+
+
+class Messenger(quorate.Agent):
+    kind = "unconfirmed.Messenger"
+    share_commits = True
+
+    def __init__(self):
+        self.numbers = []
+
+    async def add(self, number):
+        self.numbers.append(number)
+
+    async def add_streaming(self, number):
+        self.numbers.append(number)
+        yield number
+
+    async def send(self, how, numbers, gap_s):
+        receiver = self.agents.get("receiver")
+        for number in numbers:
+            await sleep(gap_s)
+            if how == "tell":
+                receiver.tell.add(number)
+            elif how == "ask":
+                await receiver.add(number)
+            else:
+                assert [item async for item in receiver.add_streaming(number)] == [number]
+        await self.state.put("sent", numbers)
+
+
+@asynccontextmanager
+async def late_confirmations(delay_s, *, is_local=False, **settings):
+    """Yield the cluster, the sender's host, the sender and the numbers that were received."""
+    async with VirtualCluster.local(3, **settings) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Messenger)
+            await host.agents.ready(30)
+        leader = await cluster.leader()
+        host = next(host for host in cluster.hosts.values() if host is not leader)
+        await sleep(1)
+        target = host if is_local else leader
+        sender = await host.agents.start(Messenger, "sender", hints={"host": host.id})
+        proxy = await host.agents.start(Messenger, "receiver", hints={"host": target.id})
+        await proxy.send("tell", [], 0)  # activates it
+        renew = host.group.renew
+
+        async def renew_late(*args, **options):
+            answer = await renew(*args, **options)
+            await sleep(delay_s)
+            return answer
+
+        host.group.renew = renew_late
+        receiver = target.runtime.agents.parts.activations.live["receiver"].agent
+        yield cluster, host, sender.options(timeout=30), receiver.numbers
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+@pytest.mark.parametrize("how", ["tell", "ask", "stream"])
+async def test_messages_wait_for_the_confirmation_and_keep_their_order(how, is_local):
+    async with late_confirmations(10, is_local=is_local) as (_, host, sender, received):
+        numbers = list(range(40))
+        batches = numbers[:1], numbers[1:2], numbers[2:]  # the later turns follow a shared commit
+        calls = asyncio.gather(*(sender.send(how, batch, 0.1) for batch in batches))
+        await sleep(DOUBT_S)
+        received_before = list(received)
+        await sleep(1)
+        assert received == received_before
+        del host.group.renew
+        await calls
+        await sleep(0.5)
+        assert received == numbers
+
+
+@pytest.mark.parametrize("ending", ["lost", "cut off"])
+@pytest.mark.parametrize("how", ["tell", "ask"])
+async def test_waiting_messages_are_not_sent_if_no_confirmation_comes(how, ending):
+    async with late_confirmations(10) as (cluster, host, sender, received):
+        call = asyncio.ensure_future(sender.send(how, [1], DOUBT_S))
+        await sleep(DOUBT_S + 0.5)
+        assert not call.done()
+        network = cluster.world.network
+        if ending == "lost":
+            host.runtime.agents.host_lease._abandon()
+        else:
+            for link in network.of(host.id):
+                network.block(link, 0.0)
+            await sleep(3)
+        letters = host.agents.dead_letters()
+        assert [letter.method for letter in letters] == (["add"] if how == "tell" else [])
+        del host.group.renew
+        for link in network.of(host.id):
+            network.unblock(link)
+        with pytest.raises(quorate.Fenced):
+            await call
+        await sleep(5)
+        assert received == []
+
+
+@pytest.mark.parametrize(
+    ("beats", "gap_s", "is_kept"), [(0, 1.0, False), (6, 2.2, False), (6, 0.3, True)]
+)
+async def test_lateness_ends_the_lease_unless_the_leader_stalls_throughout(beats, gap_s, is_kept):
+    async with late_confirmations(1.6, standstill_max_s=60) as (_, host, *_):
+        runtime, now = host.runtime, asyncio.get_running_loop().time
+        lease, until = runtime.agents.host_lease.lease, now() + (60 if is_kept else 12)
+        heartbeat = {"term": runtime.driver.node.term, "lease": 0}
+        while now() < until:
+            for _ in range(beats):
+                runtime.stall_monitor.on_message(host.leader, heartbeat)
+                await sleep(0.05)
+            await sleep(gap_s)
+        assert (runtime.agents.host_lease.lease == lease) is is_kept
