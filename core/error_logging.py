@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final, Generic, Literal, TypeVar, get_args
 
-from quorate.core.clock import Scheduler
+from quorate.core.clock import NO_TIMER, Scheduler, Timer
 from quorate.core.errors import AgentError, QuorateError, Unavailable
 
 # --------------------------------------------------------------------------------------------------
@@ -191,10 +191,10 @@ class LogThrottle(Generic[T]):
         self._lines_max = lines_max
         self._lines = 0
         self._left_out: T | None = None
-        self._end: Any = None
+        self._end: Timer = NO_TIMER
 
     def line(self, line: T) -> None:
-        if self._end is None:
+        if self._end is NO_TIMER:
             self._end = self._call_later(WINDOW_S, self.flush)
         self._lines += 1
         if self._lines <= self._lines_max:
@@ -204,11 +204,10 @@ class LogThrottle(Generic[T]):
 
     def flush(self) -> None:
         """Report the omitted lines and end the window."""
-        if self._end is not None:
-            self._end.cancel()
+        self._end.cancel()
         if self._left_out is not None:
             self._log(self._rest(self._lines - self._lines_max, self._left_out))
-        self._end, self._lines, self._left_out = None, 0, None
+        self._end, self._lines, self._left_out = NO_TIMER, 0, None
 
 
 # --------------------------------------------------------------------------------------------------

@@ -371,9 +371,8 @@ class LocalRuns(Deliveries):
         if self._stopped:
             return
         run, id_ = running.journal.run, running.id
-        pause_s, timer = self._backoffs.pop(id_, (0.0, None))
-        if timer is not None:
-            timer.cancel()
+        pause_s, timer = self._backoffs.pop(id_, (0.0, NO_TIMER))
+        timer.cancel()
         if running.has_continued or running.journal.is_deleted:
             self._look_up(name, id_)
         elif run.status in OVER:
