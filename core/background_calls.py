@@ -46,7 +46,10 @@ class BackgroundWork(NamedTuple):
 
 
 class OutputGate:
-    """Holds back what a turn sends until the writes that it may have read are committed."""
+    """Holds back what a turn sends until the writes that it may have read are committed.
+
+    Messages also wait at one for the confirmation of the host's lease.
+    """
 
     error: QuorateError | None = None
     """Set if the commit has failed. What the gate held back must then not be sent."""

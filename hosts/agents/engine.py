@@ -118,8 +118,6 @@ class AgentEngine:
         self._beats += 1
         if not parts.lease.valid():
             parts.lease.on_leader()
-            if self._context.cut_off():
-                parts.calls.on_lease("cut off")
         parts.lease.on_beat()
         parts.activations.check_for_late(now)
         parts.activations.check_for_idle(now)
@@ -140,6 +138,7 @@ class AgentEngine:
         self._on_tick()
         parts.job_outbox.on_beat()
         parts.minority.check()
+        parts.calls.release_held()
         parts.deadlocks.check(now)
         parts.placement.on_beat()
         parts.states.on_beat(now)

@@ -203,7 +203,7 @@ class Activation:
         return self.status not in OVER and (self.degraded or self.anonymous or self._may_act())
 
     @property
-    def has_left(self) -> bool:
+    def is_fenced(self) -> bool:
         """Whether `holds` is false for another reason than an unconfirmed lease."""
         return not self.alive or self._move_decided is not None
 

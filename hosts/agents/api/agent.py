@@ -253,7 +253,7 @@ class Agent(AgentHooks):
         Raises:
             UsageError: An argument is invalid, or neither `after` nor `every` is given.
             LimitExceeded: The agent already has 1,024 timers.
-            Fenced: This host can no longer be sure that it runs the agent.
+            Fenced: The agent is leaving this host, or has left it.
         """
         own = self._activation
         return _services(own).timers.timer(own, work, after=after, every=every)

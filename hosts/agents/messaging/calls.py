@@ -45,10 +45,13 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.proxy_types import Interceptor, StartedRuns
+    from quorate.hosts.model.activation_protocol import ActivationProtocol
     from quorate.hosts.model.context import AgentContext
 
 S = TypeVar("S", bound=OutgoingMessage)
 LEFT_KEPT: Final = 4096
+HELD_MAX: Final = 10_000
+"""How many messages of one agent may wait for the confirmation of the lease."""
 FENCED: Final = "this host can no longer be sure that it runs the sending agent; nothing was sent"
 
 
@@ -87,9 +90,10 @@ class Calls:
         """(ask, host) -> where that host forwarded it, until the notices of earlier hops arrive."""
         self._burst: dict[str, int] = {}
         """Local agent -> the tells that were held for it in this iteration of the event loop."""
-        self._lease_gate: OutputGate | None = None
-        """Holds back the messages of agents while this host's lease is in doubt."""
-        parts.lease.when_changed(self.on_lease)
+        self._lease_gates: dict[ActivationProtocol, OutputGate] = {}
+        """Hold back the messages of agents while this host's lease is in doubt."""
+        parts.lease.when_changed(lambda state: self.release_held())
+        self._is_cut_off = context.cut_off
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
         self.router = MessageRouter(context, parts, stand_in=stand_in)
@@ -253,9 +257,10 @@ class Calls:
             message.gates = (turn.gate,) if turn.gate and turn.gate.is_active else ()
             message.sender = Sender(self._host_id, activation.name, activation.epoch)
             if not activation.holds:
-                if self._lease_gate is None or activation.has_left:
+                gate = self._lease_gates.setdefault(activation, OutputGate())
+                if activation.is_fenced or self._is_cut_off() or len(gate.on_ended) >= HELD_MAX:
                     raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
-                message.gates += (self._lease_gate,)
+                message.gates += (gate,)
             if kind == "ask" and not turn.closed:
                 message.chain = (*turn.message.chain, turn.activation.name)
                 if len(message.chain) >= wire.CHAIN_NAMES_MAX:
@@ -274,8 +279,8 @@ class Calls:
 
     def _hold(self, message: OutgoingMessage, send: Callable[[str, OutgoingMessage], None]) -> bool:
         """Call `send` once the message's gates have opened, or return False if they have."""
-        gates = [gate for gate in message.gates if gate.error or not gate.ended.is_set()]
-        message.gates = ()
+        gates = tuple(gate for gate in message.gates if gate.error or not gate.ended.is_set())
+        message.gates = gates
         if not gates:
             return False
         gate = gates[0]
@@ -301,14 +306,15 @@ class Calls:
         release()
         return True
 
-    def on_lease(self, state: str) -> None:
-        """Hold back agents' messages while "doubtful", send them when "held", or else fail them."""
-        gate, self._lease_gate = self._lease_gate, OutputGate() if state == "doubtful" else None
-        if gate is not None:
-            gate.error = None if state == "held" else Fenced(FENCED)
-            gate.ended.set()
-            for release in gate.on_ended:
-                release()
+    def release_held(self) -> None:
+        """Send the messages of agents that may act again, and fail those of fenced agents."""
+        for activation in list(self._lease_gates):
+            error = self._stopped or (Fenced(FENCED) if activation.is_fenced else None)
+            if (error or activation.holds) and (gate := self._lease_gates.pop(activation, None)):
+                gate.error = error
+                gate.ended.set()
+                for release in gate.on_ended:
+                    release()
 
     def _admit_held(self, target: str, message: OutgoingMessage) -> None:
         """Promise a held tell room. Raises `MailboxFull` if even an empty mailbox had none."""
@@ -457,7 +463,7 @@ class Calls:
         if self._stopped is not None:
             return
         self._stopped = error or Stopped("the host is stopped or stopping")
-        self.on_lease("stopped")
+        self.release_held()
         self._retries.stop()
         self.guaranteed.stop()
         for message in list(self._pending.values()):

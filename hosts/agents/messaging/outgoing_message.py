@@ -156,7 +156,7 @@ class OutgoingMessage(Message):
 
     def _tell_breaker(self, ok: bool, asked_at: float, now: float) -> None:
         breakers, destination = self.caller.breakers, (self.target, self.method)
-        if self.future is None:  # it was abandoned, which says nothing about the agent
+        if self.future is None or self.gates:  # abandoned or unsent: nothing is known of the agent
             return
         if ok or now < self.deadline:
             breakers.on_answer(destination)

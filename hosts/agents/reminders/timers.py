@@ -80,8 +80,8 @@ class Timers:
             raise UsageError("timer() needs after= or every=")
         _check("after", after, 0.0)
         _check("every", every, EVERY_MIN_S)
-        if self._stopped or activation.has_left:
-            raise Fenced(f"agent {activation.name!r}: this host cannot be sure that it runs it")
+        if self._stopped or activation.is_fenced:
+            raise Fenced(f"agent {activation.name!r} is leaving this host, or has left it")
         carried = tracing.capture()
         own = self._of.setdefault(activation, {})
         if len(own) >= TIMERS_PER_AGENT_MAX:

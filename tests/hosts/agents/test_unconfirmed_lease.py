@@ -18,6 +18,14 @@ async def sleep(seconds):
     await asyncio.sleep(seconds)  # tidy-ok: virtual time
 
 
+async def block(network, links, seconds):
+    for link in links:
+        network.block(link, 0.0)
+    await sleep(seconds)
+    for link in links:
+        network.unblock(link)
+
+
 class Messenger(quorate.Agent):
     kind = "unconfirmed.Messenger"
     share_commits = True
@@ -88,7 +96,7 @@ async def test_messages_wait_for_the_confirmation_and_keep_their_order(how, is_l
         assert received == numbers
 
 
-@pytest.mark.parametrize("ending", ["lost", "cut off"])
+@pytest.mark.parametrize("ending", ["lost", "cut off", "stopped"])
 @pytest.mark.parametrize("how", ["tell", "ask"])
 async def test_waiting_messages_are_not_sent_if_no_confirmation_comes(how, ending):
     async with late_confirmations(10) as (cluster, host, sender, received):
@@ -98,19 +106,57 @@ async def test_waiting_messages_are_not_sent_if_no_confirmation_comes(how, endin
         network = cluster.world.network
         if ending == "lost":
             host.runtime.agents.host_lease._abandon()
+        elif ending == "stopped":
+            await (await cluster.leader()).agents.stop("sender")
         else:
-            for link in network.of(host.id):
-                network.block(link, 0.0)
-            await sleep(3)
-        letters = host.agents.dead_letters()
-        assert [letter.method for letter in letters] == (["add"] if how == "tell" else [])
+            await block(network, network.of(host.id), 5)
+        await sleep(1)
         del host.group.renew
-        for link in network.of(host.id):
-            network.unblock(link)
-        with pytest.raises(quorate.Fenced):
+        with pytest.raises(quorate.QuorateError):
             await call
         await sleep(5)
         assert received == []
+        letters = host.agents.dead_letters()
+        assert [letter.method for letter in letters] == (["add"] if how == "tell" else [])
+
+
+async def test_a_waiting_tell_outlasts_an_outage_like_the_write_of_its_turn():
+    async with late_confirmations(10) as (cluster, host, sender, received):
+        call = asyncio.ensure_future(sender.send("tell", [1], DOUBT_S))
+        await sleep(DOUBT_S + 0.5)
+        del host.group.renew
+        await block(cluster.world.network, cluster.world.network.links.values(), 4)
+        await call
+        await sleep(1)
+        assert received == [1]
+
+
+async def test_an_agent_that_continues_in_a_minority_sends_in_order(monkeypatch):
+    monkeypatch.setattr(Messenger, "partition", "split_brain")
+    async with late_confirmations(10, is_local=True) as (cluster, host, sender, received):
+        sender.tell.send("tell", [1, 2, 3], DOUBT_S)
+        await sleep(DOUBT_S + 0.1)
+        await block(cluster.world.network, cluster.world.network.of(host.id), 6)
+        assert received == [1, 2, 3]
+        del host.group.renew
+
+
+async def test_only_a_limited_number_of_messages_wait(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.messaging.calls.HELD_MAX", 3)
+    async with late_confirmations(10) as (_, host, sender, _):
+        call = asyncio.ensure_future(sender.send("tell", list(range(40)), 0.1))
+        await sleep(DOUBT_S + 1)
+        del host.group.renew
+        with pytest.raises(quorate.Fenced, match="nothing was sent"):
+            await call
+
+
+async def test_an_ask_that_expires_unsent_does_not_count_against_its_receiver():
+    async with late_confirmations(20) as (_, host, sender, _):
+        with pytest.raises(quorate.Timeout):
+            await sender.send("ask", [1], DOUBT_S)
+        assert ("receiver", "add") not in host.runtime.agents.parts.calls.breakers.failing
+        del host.group.renew
 
 
 @pytest.mark.parametrize(
