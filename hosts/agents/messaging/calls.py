@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 S = TypeVar("S", bound=OutgoingMessage)
 LEFT_KEPT: Final = 4096
-HELD_MAX: Final = 10_000
+HELD_CALLS_MAX: Final = 10_000
 """How many messages of one agent may wait for the confirmation of the lease."""
 FENCED: Final = "this host can no longer be sure that it runs the sending agent; nothing was sent"
 
@@ -93,7 +93,7 @@ class Calls:
         self._lease_gates: dict[ActivationProtocol, OutputGate] = {}
         """Hold back the messages of agents while this host's lease is in doubt."""
         parts.lease.when_changed(lambda state: self.release_held())
-        self._is_cut_off = context.cut_off
+        self._cut_off = context.cut_off
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
         self.router = MessageRouter(context, parts, stand_in=stand_in)
@@ -258,7 +258,7 @@ class Calls:
             message.sender = Sender(self._host_id, activation.name, activation.epoch)
             if not activation.holds:
                 gate = self._lease_gates.setdefault(activation, OutputGate())
-                if activation.is_fenced or self._is_cut_off() or len(gate.on_ended) >= HELD_MAX:
+                if activation.is_fenced or self._cut_off() or len(gate.on_ended) >= HELD_CALLS_MAX:
                     raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
                 message.gates += (gate,)
             if kind == "ask" and not turn.closed:

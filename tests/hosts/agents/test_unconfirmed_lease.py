@@ -142,7 +142,7 @@ async def test_an_agent_that_continues_in_a_minority_sends_in_order(monkeypatch)
 
 
 async def test_only_a_limited_number_of_messages_wait(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.messaging.calls.HELD_MAX", 3)
+    monkeypatch.setattr("quorate.hosts.agents.messaging.calls.HELD_CALLS_MAX", 3)
     async with late_confirmations(10) as (_, host, sender, _):
         call = asyncio.ensure_future(sender.send("tell", list(range(40)), 0.1))
         await sleep(DOUBT_S + 1)
