@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 S = TypeVar("S", bound=OutgoingMessage)
+Send = Callable[[str, OutgoingMessage], None]
 LEFT_KEPT: Final = 4096
 HELD_CALLS_MAX: Final = 10_000
 """How many messages of one agent may wait for the confirmation of the lease."""
@@ -260,7 +261,7 @@ class Calls:
                 gate = self._lease_gates.setdefault(activation, OutputGate())
                 if activation.is_fenced or self._cut_off() or len(gate.on_ended) >= HELD_CALLS_MAX:
                     raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
-                message.gates += (gate,)
+                message.gates = (*message.gates, gate)
             if kind == "ask" and not turn.closed:
                 message.chain = (*turn.message.chain, turn.activation.name)
                 if len(message.chain) >= wire.CHAIN_NAMES_MAX:
@@ -277,24 +278,12 @@ class Calls:
                     turn.on_closed.append(lambda: self.canceller.end_with(turn, message))
         return message
 
-    def _hold(self, message: OutgoingMessage, send: Callable[[str, OutgoingMessage], None]) -> bool:
+    def _hold(self, message: OutgoingMessage, send: Send) -> bool:
         """Call `send` once the message's gates have opened, or return False if they have."""
-        gates = tuple(gate for gate in message.gates if gate.error or not gate.ended.is_set())
-        message.gates = gates
-        if not gates:
+        message.gates = [gate for gate in message.gates if gate.error or not gate.ended.is_set()]
+        if not message.gates:
             return False
-        gate = gates[0]
-
-        def release() -> None:
-            if closed := [gate for gate in gates if not gate.ended.is_set()]:
-                closed[0].on_ended.append(release)
-            elif error := next((gate.error for gate in gates if gate.error), self._stopped):
-                if message.kind == "tell":
-                    self._on_dead(message.target, message, str(error))
-                message.fail(copy(error))
-            elif not message.ended:
-                send(message.target, message)
-
+        gate = message.gates[0]
         if message.future is not None:
             gate.sealed.set()
             message.future.add_done_callback(retrieve_error)  # a lost turn does not await it
@@ -303,8 +292,19 @@ class Calls:
             gate.is_last |= cls is not None
             gate.sealed.set()
             self._admit_held(message.target, message)
-        release()
+        self._release(message, send)
         return True
+
+    def _release(self, message: OutgoingMessage, send: Send) -> None:
+        """Send or fail a held message, or wait at its next closed gate."""
+        if closed := [gate for gate in message.gates if not gate.ended.is_set()]:
+            closed[0].on_ended.append(lambda: self._release(message, send))
+        elif error := next((gate.error for gate in message.gates if gate.error), self._stopped):
+            if message.kind == "tell":
+                self._on_dead(message.target, message, str(error))
+            message.fail(copy(error))
+        elif not message.ended:
+            send(message.target, message)
 
     def release_held(self) -> None:
         """Send the messages of agents that may act again, and fail those of fenced agents."""

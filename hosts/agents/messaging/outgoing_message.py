@@ -7,7 +7,7 @@ is withdrawn.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol, cast
 
 from quorate.core.background_calls import OutputGate
@@ -87,7 +87,7 @@ class OutgoingMessage(Message):
         """The route that it took, until it is known to have arrived."""
         self.turn: Turn | None = None
         """The turn that waits for it."""
-        self.gates: tuple[OutputGate, ...] = ()
+        self.gates: Sequence[OutputGate] = ()
         """The commit and the confirmation of the lease that must succeed before it is sent."""
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
