@@ -16,7 +16,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
-from quorate.core.clock import NO_TIMER, Timer
 from quorate.core.errors import QuorateError
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
@@ -90,7 +89,7 @@ class JobFetcher:
         self._has_ended = False
         self._is_listed = False
         """Whether the queue expects this fetcher to ask when its turn comes."""
-        self._confirming: Timer = NO_TIMER
+        self._confirming: asyncio.TimerHandle | None = None
         """Set from an offer until the next request."""
         self._head_start_until = 0.0
         self._renew_waiter()
@@ -147,7 +146,7 @@ class JobFetcher:
             while self._unsent or self._idle_slots() or self._is_listed:
                 if self._unsent:
                     await self._send_reports()
-                elif not self._waiting and self._confirming is NO_TIMER:
+                elif not self._waiting and not self._confirming:
                     await self._leave_list()
                 elif isinstance(turn := await self._wait_turn(), list):
                     self._accept(turn)
@@ -240,7 +239,8 @@ class JobFetcher:
         self._terms, self._is_listed = self._terms._replace(revision=token), True
         # Any report causes a request, whose take confirms the whole offer.
         report: Report = jobs[0]["id"], token, "extend", None
-        self._confirming.cancel()  # a transaction may have finished the job of the last offer
+        if self._confirming is not None:  # a transaction has finished the job of the last offer
+            self._confirming.cancel()
         self._confirming = self._loop.call_later(CONFIRM_S, self.post, report, reservation)
         self._idle_slots()
         self._hand_out(jobs, reservation, self._loop.time() - self._terms.ttl_ms / 3000)
@@ -283,8 +283,9 @@ class JobFetcher:
         # A worker's next job starts only after its last report, so that a crash cannot blame both.
         workers, count = self._workers, 0 if sent and self._unsent else self._jobs_to_ask()
         take = self._terms._replace(count=count, taker=workers.new_id(), mode=mode)
-        self._confirming.cancel()
-        self._confirming = NO_TIMER
+        if self._confirming is not None:
+            self._confirming.cancel()
+            self._confirming = None
         # The jobs are this process's from their take on, so a suspect must wait for them.
         reservation = workers.isolation.enter(is_suspect=False) if take.process else None
         if (capacity := self._capacity) and count:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.clock import NO_TIMER, Timer
+from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Stopped
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
@@ -48,11 +48,12 @@ class _Turn:
     asked: tuple[str, int, int]
     future: asyncio.Future[Turn]
     mark: Any = None
-    timer: Timer = NO_TIMER
+    timer: Timer | None = None
 
     def stop_timer(self) -> None:
-        self.timer.cancel()
-        self.timer = NO_TIMER
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
 
 
 class Waits:
@@ -129,7 +130,7 @@ class Waits:
             turn.future.set_result(job_commands.FIRST)
         elif wait_s is None:
             turn.stop_timer()
-        elif turn.timer is NO_TIMER or mark != turn.mark:
+        elif turn.timer is None or mark != turn.mark:
             turn.stop_timer()
             turn.mark = mark
             turn.timer = self._group.scheduler.call_later(wait_s, lambda: self._on_overdue(turn))
