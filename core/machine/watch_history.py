@@ -42,10 +42,6 @@ PAGE_ROWS: Final = 4
 """The number of rows in one scan. A row can hold several megabytes."""
 
 
-def _key(revision: int) -> bytes:
-    return revision.to_bytes(8, "big")
-
-
 class EventLog:
     """The stored events.
 
@@ -110,7 +106,7 @@ class EventLog:
     def _measure(self) -> None:
         """Count the rows that an earlier release has left, newest first and up to the limit."""
         first, room_bytes = self._open_revision, self.bytes_max
-        while rows := self._store.scan(EVENTS, b"", _key(first), reverse=True, limit=1):
+        while rows := self._store.scan(EVENTS, b"", first.to_bytes(8), reverse=True, limit=1):
             key, data = rows[0]
             if self.closed_bytes + len(data) > room_bytes:
                 self.floor, self.is_trimming = first, True
@@ -187,7 +183,7 @@ class EventLog:
         if len(self._open_records) > 1:
             self._open_records = [codec.joined_lists(self._open_records, len(self._open))]
         if self._open:
-            self._store.put(EVENTS, _key(self._open[0]), self._open_records[0])
+            self._store.put(EVENTS, self._open[0].to_bytes(8), self._open_records[0])
 
     def _close_row(self) -> None:
         self.save()
@@ -232,7 +228,7 @@ class EventLog:
                 self.closed_bytes -= size_bytes
                 self.floor = following
                 self.oldest_revision = max(self.oldest_revision, following)
-            self._store.delete(EVENTS, _key(first))
+            self._store.delete(EVENTS, first.to_bytes(8))
             self._trimmed_to = following
             deleted_bytes += size_bytes
             if deleted_bytes >= work_bytes:
@@ -248,7 +244,7 @@ class EventLog:
 
     def _rows(self, first: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the closed rows that begin at revision `first` or later."""
-        start, stop = _key(first), _key(self._open_revision)
+        start, stop = first.to_bytes(8), self._open_revision.to_bytes(8)
         while rows := self._store.scan(EVENTS, start, stop, limit=PAGE_ROWS):
             yield from rows
             start = rows[-1][0] + b"\0"
@@ -302,7 +298,7 @@ class EventLog:
         if firsts and revision >= firsts[0]:
             yield from self._ring[bisect_right(firsts, revision) - 1 :]
             return
-        before = self._store.scan(EVENTS, b"", _key(revision + 1), reverse=True, limit=1)
+        before = self._store.scan(EVENTS, b"", (revision + 1).to_bytes(8), reverse=True, limit=1)
         first = int.from_bytes(before[0][0]) if before else revision
         for _, data in self._rows(first):
             yield codec.loads(data)
