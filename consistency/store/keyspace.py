@@ -20,6 +20,7 @@ from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
 from quorate.core.errors import (
     NoQuorum,
+    NotCommitted,
     OutcomeUnknown,
     Partitioned,
     StaleReplica,
@@ -139,6 +140,11 @@ class Keyspace:
     def what(self, key: str) -> str:
         """Describe the key for an error message."""
         return f"{self.called} {key!r:.60}"
+
+    def not_owner_error(self, key: str) -> NotCommitted:
+        """Return the refusal of a forwarded request for a key that this host does not own."""
+        reason = f"host {self.plane.host_id!r} is not an owner in ring epoch {self.plane.epoch}"
+        return NotCommitted(f"{self.what(key)}: {reason}")
 
     async def wait_held(
         self, key: str, seq: int, wait_for: int, until: float, what: str = ""

@@ -136,10 +136,7 @@ class Reads:
         """Serve a read from this replica, without forwarding it."""
         core = self._core
         if not core.is_home(key):
-            raise NotCommitted(
-                f"{core.what(key)}: host {self._plane.host_id!r} is not an owner in ring epoch "
-                f"{self._plane.epoch}"
-            )
+            raise core.not_owner_error(key)
         if isinstance(level, Bounded):
             await self._fresh(key, level, until)
         elif level == "session" and not await self._covered(key, past, until):

@@ -31,7 +31,6 @@ from quorate.core import codec
 from quorate.core.errors import (
     NoLeader,
     NoQuorum,
-    NotCommitted,
     NotLeader,
     Partitioned,
     Siblings,
@@ -363,10 +362,7 @@ class Writes:
         """Apply an update that another host has forwarded, without forwarding it again."""
         core = self._core
         if not core.is_home(key) or not self._plane.is_member(self._plane.host_id):
-            raise NotCommitted(
-                f"{core.what(key)}: host {self._plane.host_id!r} is not an owner in ring epoch "
-                f"{self._plane.epoch}"
-            )
+            raise core.not_owner_error(key)
         self._plane.group.once.tracker.track(wanted.request_id, is_remote=True)
         if call[0] == "op":
             _, kind, op, args = call
