@@ -145,14 +145,18 @@ class LmdbEngine:
     def commit_blocking(self) -> None:
         while self._in_flight is not None and self.refusal is None:
             self._answers.wait()
-        outcomes: list[Exception | None] = []
         if self.refusal is not None:
             raise self.refusal
         writer = self._take_writer()
         if not writer.ops:
             self._writer = writer
             return
-        self._start(writer, outcomes.append)
+        self._run_blocking(partial(self._start, writer))
+
+    def _run_blocking(self, start: Callable[[Done], None]) -> None:
+        """Wait for the operation that `start` begins, and raise its error."""
+        outcomes: list[Exception | None] = []
+        start(outcomes.append)
         while not outcomes:
             self._answers.wait()
         if outcomes[0] is not None:
@@ -365,12 +369,7 @@ class LmdbEngine:
 
     def rewrite_blocking(self) -> None:
         """Rewrite synchronously and raise any error, for startup."""
-        outcomes: list[Exception | None] = []
-        self.rewrite(outcomes.append)
-        while not outcomes:
-            self._answers.wait()
-        if outcomes[0] is not None:
-            raise outcomes[0]
+        self._run_blocking(self.rewrite)
 
     def file_mark(self) -> str:
         """Return the mark that tells a log's file from its copies, or "" for another store."""
