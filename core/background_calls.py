@@ -56,6 +56,8 @@ class OutputGate:
     has_running_turn = False
     is_last = False
     """Whether the agent's later turns must commit alone."""
+    held_calls = 0
+    """How many messages must pass a lease's gate, including those still at an earlier gate."""
 
     def __init__(self) -> None:
         self.sealed = asyncio.Event()

@@ -259,8 +259,9 @@ class Calls:
             message.sender = Sender(self._host_id, activation.name, activation.epoch)
             if not activation.holds:
                 gate = self._lease_gates.setdefault(activation, OutputGate())
-                if activation.is_fenced or self._cut_off() or len(gate.on_ended) >= HELD_CALLS_MAX:
+                if activation.is_fenced or self._cut_off() or gate.held_calls >= HELD_CALLS_MAX:
                     raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
+                gate.held_calls += 1
                 message.gates = (*message.gates, gate)
             if kind == "ask" and not turn.closed:
                 message.chain = (*turn.message.chain, turn.activation.name)

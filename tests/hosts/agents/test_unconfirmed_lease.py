@@ -1,12 +1,13 @@
 """What happens while the confirmations of a host's lease are late."""
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.hosts.agents.activation.activation import Activation
 
 pytestmark = pytest.mark.runner(run=run)
 
@@ -39,6 +40,11 @@ class Messenger(quorate.Agent):
     async def add_streaming(self, number):
         self.numbers.append(number)
         yield number
+
+    async def tell_burst(self, count, delay_s):
+        await sleep(delay_s)
+        for number in range(count):
+            self.agents.get("receiver").tell.add(number)
 
     async def send(self, how, numbers, gap_s):
         receiver = self.agents.get("receiver")
@@ -149,6 +155,28 @@ async def test_only_a_limited_number_of_messages_wait(monkeypatch):
         del host.group.renew
         with pytest.raises(quorate.Fenced, match="nothing was sent"):
             await call
+
+
+@pytest.mark.parametrize("count", [3, 4])
+async def test_the_limit_includes_messages_that_also_wait_for_a_shared_commit(monkeypatch, count):
+    monkeypatch.setattr("quorate.hosts.agents.messaging.calls.HELD_CALLS_MAX", 3)
+    commit = Activation.commit
+
+    async def commit_slowly(*args):
+        await sleep(DOUBT_S + 0.5)
+        await commit(*args)
+
+    async with late_confirmations(10) as (_, host, sender, received):
+        await sender.send("tell", [], 0)  # the first write always commits alone
+        monkeypatch.setattr(Activation, "commit", commit_slowly)
+        sender.tell.send("tell", [-1], 0.01)  # the next turn starts before this one's commit
+        call = asyncio.ensure_future(sender.tell_burst(count, DOUBT_S))
+        await sleep(DOUBT_S + 0.1)
+        del host.group.renew
+        with pytest.raises(quorate.Fenced, match="nothing was") if count > 3 else nullcontext():
+            await call
+        await sleep(1)
+        assert received == [-1, 0, 1, 2]
 
 
 async def test_an_ask_that_expires_unsent_does_not_count_against_its_receiver():
