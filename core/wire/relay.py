@@ -72,6 +72,9 @@ class _RelayedRoute:
     held: list[tuple[bytes, Lane]] = field(default_factory=list[tuple[bytes, Lane]])
     held_bytes: int = 0
 
+    def discount_stall(self, stall_s: float, now: float) -> None:
+        self.confirmed_at = min(now, self.confirmed_at + stall_s)
+
 
 @dataclass(slots=True)
 class _RouteTrials:
@@ -199,7 +202,7 @@ class Relay:
             self.links.discount_stall(peer, stall_s)
         for route in self._routes.values():
             if host in (self.host_id, route.via):
-                route.confirmed_at = min(self.clock.monotonic(), route.confirmed_at + stall_s)
+                route.discount_stall(stall_s, self.clock.monotonic())
         for sender in self._forwarded.get(host, ()):  # the heartbeats may not reach it
             self._post(sender, sender, {"from": host, "stall_s": stall_s})
 
@@ -355,7 +358,7 @@ class Relay:
             if "lost" in message:
                 self._reset_route(sender, None)
             elif isinstance(stall_s := message.get("stall_s"), float):
-                route.confirmed_at = min(self.clock.monotonic(), route.confirmed_at + stall_s)
+                route.discount_stall(stall_s, self.clock.monotonic())
 
     def _accept(self, sender: str, message: Message) -> None:
         """Deliver a message, unless one from a later route has overtaken it."""
