@@ -20,7 +20,7 @@ from quorate.core.group.rpc import COMPARE, Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.agents.health.watchdog import Watchdog
-from quorate.hosts.stalls.heartbeat_thread import BEGIN_S
+from quorate.hosts.stalls.heartbeat_thread import GAP_MAX_S
 from quorate.hosts.stalls.pings import SLOWER_RATIO, majority_round_trip, ping, round_trips
 
 STEADY_S: Final = 10.0
@@ -112,7 +112,7 @@ class DisruptionMonitor:
                 pings, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED
             )
             answers_missing -= sum(task.result() is not None for task in done)
-            if not done and self._now() - self._raft.node.elections.stall_noticed_at > BEGIN_S * 2:
+            if not done and self._now() - self._raft.node.elections.stall_noticed_at > GAP_MAX_S:
                 polls_left -= 1
                 if polls_left == 0:
                     self._found_links_slow = True

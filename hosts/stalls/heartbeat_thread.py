@@ -34,6 +34,8 @@ from quorate.core.wire.peer_metadata import PeerMetadata
 BEGIN_S: Final = 0.2
 """Heartbeats start when the loop has been stalled for this long."""
 BEAT_S: Final = 0.05
+GAP_MAX_S: Final = 2 * BEGIN_S
+"""Heartbeats at most this far apart count as one stall, even if the loop ran between them."""
 NOTIFICATION_S: Final = 0.12
 """How long a report from the watchdog, which checks every 50 ms, stays valid."""
 REST_S: Final = 10.0

@@ -26,7 +26,7 @@ from quorate.hosts.agents.health.watchdog import Watchdog
 from quorate.hosts.runtime.wiring import tls_files_of
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.stalls.heartbeat_process import PULSE_S, HeartbeatProcess
-from quorate.hosts.stalls.heartbeat_thread import BEGIN_S, Heartbeat, HeartbeatThread
+from quorate.hosts.stalls.heartbeat_thread import BEGIN_S, GAP_MAX_S, Heartbeat, HeartbeatThread
 
 STANDS: Final = "stands"
 
@@ -150,7 +150,7 @@ class StallMonitor:
         if term and host.driver is not None and host.driver.node.leader == peer:
             host.driver.node.elections.on_leader_stalled(peer, term)
             # Lateness adds up over many stalls, so the time to detect each must not count either.
-            host.agents.host_lease.discount_stall(min(gap_s, 2 * BEGIN_S))
+            host.agents.host_lease.discount_stall(min(gap_s, GAP_MAX_S))
         if lease:
             host.lease_keeper.on_keepalive(peer, [[lease]], lambda _: None)
         return True
