@@ -92,7 +92,7 @@ class System(Processes):
         return together(await self._shared_load("load", hosts, work.fields()))
 
 
-class EmbeddedSystem(System):
+class LibrarySystem(System):
     """A system that runs as a library in each host's worker process."""
 
     async def status(self, host: str) -> dict[str, Any]:

@@ -12,12 +12,12 @@ import asyncio
 from importlib.metadata import version
 from typing import Any, ClassVar
 
-from quorate.bench.systems.base import LEADER_POLL_S, START_TIMEOUT_S, EmbeddedSystem
+from quorate.bench.systems.base import LEADER_POLL_S, START_TIMEOUT_S, LibrarySystem
 from quorate.bench.systems.processes import HOSTS
 from quorate.chaos.process.child import python_command
 
 
-class PySyncObj(EmbeddedSystem):
+class PySyncObj(LibrarySystem):
     """The default configuration."""
 
     name = "pysyncobj"

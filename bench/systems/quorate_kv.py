@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 from typing import Any, ClassVar
 
-from quorate.bench.systems.base import START_TIMEOUT_S, EmbeddedSystem
+from quorate.bench.systems.base import START_TIMEOUT_S, LibrarySystem
 from quorate.bench.systems.processes import HOSTS
 from quorate.chaos.process.child import Child, python_command
 from quorate.core.version import VERSION
@@ -15,7 +15,7 @@ from quorate.core.version import VERSION
 CAUGHT_UP_POLL_S = 0.05
 
 
-class RaftGroup(EmbeddedSystem):
+class RaftGroup(LibrarySystem):
     """The quorate group under test. The other quorate groups derive from this class."""
 
     name = "quorate"
