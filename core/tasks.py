@@ -127,6 +127,16 @@ shield: Final = shield_without_logging if sys.version_info >= (3, 14) else async
 """Returns a future with the outcome of an awaitable. Cancelling it leaves the awaitable running."""
 
 
+async def run_to_completion(work: Awaitable[T]) -> T:
+    """Finish `work` even if cancelled once, and then propagate the cancellation."""
+    task = asyncio.ensure_future(work)
+    try:
+        return await shield(task)
+    except asyncio.CancelledError:
+        await asyncio.wait([task])
+        raise
+
+
 def resolve(future: asyncio.Future[Any] | None, value: object = None) -> None:
     """Set the result of `future`, unless there is none or it is done."""
     if future is not None and not future.done():

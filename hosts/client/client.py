@@ -23,7 +23,7 @@ from quorate.core.group.leases import TTL_MIN_S, Leases
 from quorate.core.group.name_registry import Registry
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry
-from quorate.core.tasks import shield
+from quorate.core.tasks import run_to_completion
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.ask_retry import ALWAYS
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
@@ -197,11 +197,7 @@ class RemoteClient(Client):
             return
         if self._stopping is None:
             self._stopping = self._made.link.own_loop.create_task(self._made.close(), "stop client")
-        try:
-            await shield(self._stopping)
-        except asyncio.CancelledError:
-            await asyncio.wait([self._stopping])
-            raise
+        await run_to_completion(self._stopping)
 
     @property
     def _parts(self) -> _Components:

@@ -20,7 +20,7 @@ from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.child import COMMAND_S, Child, python_command
 from quorate.chaos.process.errors import ChildFailed, LabError
-from quorate.core.tasks import shield
+from quorate.core.tasks import run_to_completion
 from quorate.core.wire.port_allocator import free_ports
 
 OnEvent = Callable[[str, dict[str, Any]], None]
@@ -365,17 +365,6 @@ class LabCluster:
         for outcome in ended:
             if isinstance(outcome, BaseException):
                 raise outcome
-
-
-async def run_to_completion(work: Any) -> Any:
-    """Finish `work` even if cancelled, and then propagate the cancellation."""
-    task = asyncio.ensure_future(work)
-    try:
-        return await shield(task)
-    except asyncio.CancelledError:
-        with suppress(asyncio.CancelledError):
-            await asyncio.wait([task])
-        raise
 
 
 def _tail(log: Path) -> str:
