@@ -204,7 +204,9 @@ class Activation:
 
     @property
     def is_fenced(self) -> bool:
-        """Whether `holds` is false for another reason than an unconfirmed lease."""
+        """Whether the activation may neither act nor wait for the confirmation of the lease."""
+        if self.status is Status.PASSIVE:  # it would not learn of a stop or a move while it waits
+            return not self.holds
         return not self.alive or self._move_decided is not None
 
     @property

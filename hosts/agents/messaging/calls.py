@@ -94,6 +94,7 @@ class Calls:
         self._lease_gates: dict[ActivationProtocol, OutputGate] = {}
         """Hold back the messages of agents while this host's lease is in doubt."""
         parts.lease.when_changed(lambda state: self.release_held())
+        parts.activations.needed_by.append(lambda activation: activation in self._lease_gates)
         self._cut_off = context.cut_off
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
@@ -223,6 +224,8 @@ class Calls:
         if self._own_loop.is_free():
             self._send(target, message)
         else:  # called from another thread
+            if message.gates:  # the lease may have been confirmed just before the gate was added
+                self._own_loop.call_soon(self.release_held)
             self._own_loop.call_soon(lambda: self._send_deferred(target, message))
 
     def _send_deferred(self, target: str, message: OutgoingMessage) -> None:
@@ -434,6 +437,9 @@ class Calls:
     def on_late(self, message: OutgoingMessage) -> None:
         """Fail a message whose deadline has passed, or stop its turn first."""
         if message.ended:
+            return
+        if any(gate.held_calls and not gate.ended.is_set() for gate in message.gates):
+            message.fail(Fenced(FENCED))  # a timeout would count as the sending agent's own failure
             return
         if message.stops and not message.stopping:
             self.stop_turn(message, "its deadline passed")

@@ -1,6 +1,8 @@
 """What happens while the confirmations of a host's lease are late."""
 
 import asyncio
+import contextvars
+import threading
 from contextlib import asynccontextmanager, nullcontext
 
 import pytest
@@ -8,6 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.activation.activation import Activation
+from quorate.hosts.agents.messaging import calls as calls_module
 
 pytestmark = pytest.mark.runner(run=run)
 
@@ -46,6 +49,12 @@ class Messenger(quorate.Agent):
         for number in range(count):
             self.agents.get("receiver").tell.add(number)
 
+    async def keep_context(self):
+        self.turn_context = contextvars.copy_context()
+
+    async def tell_after_turn(self, delay_s):
+        self.task = asyncio.create_task(self.tell_burst(1, delay_s))
+
     async def send(self, how, numbers, gap_s):
         receiver = self.agents.get("receiver")
         for number in numbers:
@@ -59,12 +68,21 @@ class Messenger(quorate.Agent):
         await self.state.put("sent", numbers)
 
 
+class Starter(Messenger):
+    kind = "unconfirmed.Starter"
+
+    async def on_start(self):
+        await sleep(DOUBT_S)
+        await self.agents.get("receiver").options(timeout=1).add(1)
+
+
 @asynccontextmanager
 async def late_confirmations(delay_s, *, is_local=False, **settings):
     """Yield the cluster, the sender's host, the sender and the numbers that were received."""
     async with VirtualCluster.local(3, **settings) as cluster:
         for host in cluster.hosts.values():
             host.agents.register(Messenger)
+            host.agents.register(Starter)
             await host.agents.ready(30)
         leader = await cluster.leader()
         host = next(host for host in cluster.hosts.values() if host is not leader)
@@ -181,10 +199,81 @@ async def test_the_limit_includes_messages_that_also_wait_for_a_shared_commit(mo
 
 async def test_an_ask_that_expires_unsent_does_not_count_against_its_receiver():
     async with late_confirmations(20) as (_, host, sender, _):
-        with pytest.raises(quorate.Timeout):
+        with pytest.raises(quorate.Fenced):
             await sender.send("ask", [1], DOUBT_S)
         assert ("receiver", "add") not in host.runtime.agents.parts.calls.breakers.failing
         del host.group.renew
+
+
+async def test_an_ask_that_expires_unsent_does_not_fail_the_start_of_its_agent():
+    async with late_confirmations(10) as (_, host, _, received):
+        start = asyncio.ensure_future(
+            host.agents.start(Starter, "starter", hints={"host": host.id}, timeout=20)
+        )
+        await sleep(DOUBT_S + 2)
+        del host.group.renew
+        await sleep(2)
+        await host.agents.get("starter").add(0)
+        await start
+        assert received == [1]
+
+
+@pytest.mark.parametrize(
+    ("idle_after_s", "is_stopped", "expected"),
+    [(2.5, False, [0]), (2.5, True, []), (0.5, True, [])],
+)
+async def test_an_idle_agent_sends_only_if_it_still_exists(
+    monkeypatch, idle_after_s, is_stopped, expected
+):
+    async with late_confirmations(10) as (cluster, host, sender, received):
+        leader = await cluster.leader()
+        leader.runtime.agents.parts.activations.needed_by.append(lambda receiver: True)
+        await sender.tell_after_turn(DOUBT_S)
+        task = host.runtime.agents.parts.activations.live["sender"].agent.task
+        monkeypatch.setattr(Messenger, "idle_after_s", idle_after_s)
+        with pytest.raises(quorate.Fenced) if idle_after_s < DOUBT_S else nullcontext():
+            await task
+        await sleep(1.5)
+        if is_stopped:
+            await leader.agents.stop("sender")
+        await sleep(1)
+        del host.group.renew
+        await sleep(5)
+        assert received == expected
+
+
+async def test_tells_from_a_thread_keep_their_order_when_the_confirmation_arrives(monkeypatch):
+    has_checked_lease, is_confirmed = threading.Event(), threading.Event()
+
+    class LateGate(calls_module.OutputGate):
+        def __init__(self):
+            super().__init__()
+            has_checked_lease.set()
+            is_confirmed.wait(30)
+
+    def tell_twice():
+        receiver.tell.add(1)
+        receiver.tell.add(2)
+
+    async with late_confirmations(10) as (_, host, sender, received):
+        await sender.keep_context()
+        activation = host.runtime.agents.parts.activations.live["sender"]
+        receiver = activation.agent.agents.get("receiver")
+        await sleep(DOUBT_S)
+        monkeypatch.setattr(calls_module, "OutputGate", LateGate)
+        loop = activation.host.context.loop
+        # The virtual loop knows no other threads. It is blocked whenever this one runs.
+        monkeypatch.setattr(loop, "is_running", lambda: True)
+        monkeypatch.setattr(loop, "call_soon_threadsafe", loop.call_soon)
+        thread = threading.Thread(target=activation.agent.turn_context.run, args=(tell_twice,))
+        thread.start()
+        assert has_checked_lease.wait(30)
+        del host.group.renew
+        await activation.wait_holds()
+        is_confirmed.set()
+        thread.join()
+        await sleep(1)
+        assert received == [1, 2]
 
 
 @pytest.mark.parametrize(
