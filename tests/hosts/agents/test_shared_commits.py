@@ -350,6 +350,22 @@ async def test_later_turns_do_not_change_held_replies_errors_or_tells():
         assert replies == received == [[0], [0, 1], [0, 1, 2], [0, 1, 2, 3]]
 
 
+@pytest.mark.parametrize("home", ["a", "b"])
+async def test_a_caller_that_has_the_reply_cannot_overtake_a_held_tell(monkeypatch, home):
+    async def tell(agent):
+        receiver.tell.take("held")
+
+    actions["tell receiver"] = tell
+    async with started() as (host, counter, cluster):
+        cluster.hosts[home].agents.register(Receiver)
+        await cluster.hosts[home].agents.ready(30)
+        receiver = await host.agents.start(Receiver, "receiver", hints={"host": home})
+        delay_next_commit(monkeypatch)
+        await asyncio.gather(counter.add(), counter.add("tell receiver"))
+        await receiver.take("later")
+        assert received == ["held", "later"]
+
+
 class Bounded(Receiver):
     mailbox_messages_max = 10
 
