@@ -91,6 +91,12 @@ def summary_of(loads: Sequence[Load]) -> dict[str, Any]:
     }
 
 
+def measurement_window(started_ns: int, warmup_s: float, seconds: float) -> tuple[int, int]:
+    """Return when the measurement after the warm-up begins and ends, in nanoseconds."""
+    begin = started_ns + int(warmup_s * 1e9)
+    return begin, begin + int(seconds * 1e9)
+
+
 async def closed_loop(
     operation: Callable[[int], Awaitable[object]],
     *,
@@ -104,8 +110,7 @@ async def closed_loop(
     If none completes in that window, it is extended until those in flight have completed.
     `operation(n)` is called with 0, 1, 2, …, and an exception counts as an error.
     """
-    begin = clock_ns() + int(warmup_s * 1e9)
-    end = begin + int(seconds * 1e9)
+    begin, end = measurement_window(clock_ns(), warmup_s, seconds)
     numbers = iter(range(1 << 62))
     samples, late = array("q"), array("q")
     failures: list[str] = []

@@ -13,7 +13,7 @@ from array import array
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
-from quorate.bench.load.closed_loop import ERROR_PAUSE_S, Load
+from quorate.bench.load.closed_loop import ERROR_PAUSE_S, Load, measurement_window
 from quorate.bench.load.histogram import Histogram
 
 BURST_CALLS = 64
@@ -28,8 +28,7 @@ async def bursts(
     clock_ns: Callable[[], int] = time.perf_counter_ns,
 ) -> Load:
     """Call `call` with each argument repeatedly. Return what completed after the warm-up."""
-    begin = clock_ns() + int(warmup_s * 1e9)
-    end = begin + int(seconds * 1e9)
+    begin, end = measurement_window(clock_ns(), warmup_s, seconds)
     samples = array("q")
     ops = errors = 0
     error_text = ""

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.bench.load.closed_loop import Load
+from quorate.bench.load.closed_loop import Load, measurement_window
 from quorate.bench.load.histogram import Histogram
 
 TICK_S = 0.002
@@ -61,8 +61,7 @@ async def paced(
     running: set[asyncio.Task[None]] = set()
     late = 0
     first = clock_ns()
-    begin = first + int(warmup_s * 1e9)
-    end = begin + int(seconds * 1e9)
+    begin, end = measurement_window(first, warmup_s, seconds)
 
     async def one(number: int, due_ns: int) -> None:
         nonlocal late
@@ -120,8 +119,7 @@ async def paced_in_a_row(
     samples = array("q")
     failures: list[str] = []
     first = clock_ns()
-    begin = first + int(warmup_s * 1e9)
-    end = begin + int(seconds * 1e9)
+    begin, end = measurement_window(first, warmup_s, seconds)
     number = tick = missed = 0
     while (due_ns := first + round(tick * TICK_S * 1e9)) < end:
         if (early_ns := due_ns - clock_ns()) > 0:

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from quorate.bench.load.closed_loop import measurement_window
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.open_loop import paced
 from quorate.core.errors import Overloaded
@@ -40,8 +41,7 @@ async def offer(
         failures by error class, and the number of failures that were `Overloaded`.
     """
     first = clock_ns()
-    begin = first + int(warmup_s * 1e9)
-    end = begin + int(seconds * 1e9)
+    begin, end = measurement_window(first, warmup_s, seconds)
     latencies: list[int] = []
     failures: Counter[type[Exception]] = Counter()
     started = 0

@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from quorate.bench.load.closed_loop import Load, answer_load, call_each
+from quorate.bench.load.closed_loop import Load, answer_load, call_each, measurement_window
 from quorate.bench.load.failover_calls import AgentProber
 from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.nonyielding_calls import bursts
@@ -138,8 +138,7 @@ async def _look_ups(
 ) -> Load:
     """Run synchronous lookups in batches, and time the first lookup of each batch."""
     clock = time.perf_counter_ns
-    begin = clock() + int(warmup_s * 1e9)
-    end = begin + int(seconds * 1e9)
+    begin, end = measurement_window(clock(), warmup_s, seconds)
     slices = [names[n : n + TIMED_SHARE] for n in range(0, len(names), TIMED_SHARE)]
     samples: list[int] = []
     ops = 0
