@@ -190,7 +190,10 @@ class Activations:
         self._counts["start_failed"] += 1
         cause = as_agent_error(error)
         if isinstance(cause, Fenced) or activation.status is Status.GONE:
+            is_lease_late = activation.alive and not activation.holds
             self.lose(activation, LifecycleEvent.LOST)
+            if is_lease_late and activation.turns:  # no new binding would repeat the failed hook
+                self.on_changes([(activation.name, activation.record, "")])
             return
         starting = activation.record.status == "starting"
         hook = "on_start" if starting else "coming up"

@@ -439,7 +439,7 @@ class Calls:
         if message.ended:
             return
         if any(gate.held_calls and not gate.ended.is_set() for gate in message.gates):
-            message.fail(Fenced(FENCED))  # a timeout would count as the sending agent's own failure
+            message.fail(Fenced(FENCED))  # it still waits for the lease, not for its receiver
             return
         if message.stops and not message.stopping:
             self.stop_turn(message, "its deadline passed")

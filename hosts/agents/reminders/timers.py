@@ -139,7 +139,7 @@ class Timers:
             self.end(timer)  # the activation has ended or is leaving
 
     def _on_done(self, timer: Timer, error: BaseException | None) -> None:
-        if error is not None and not isinstance(error, Fenced):
+        if error is not None and not (isinstance(error, Fenced) and timer.activation.is_fenced):
             self._counts["failed"] += 1
             self._context.on_problem(
                 f"agent {timer.activation.name!r}: a timer raised {describe_error(error)}"

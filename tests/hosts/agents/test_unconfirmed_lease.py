@@ -49,6 +49,13 @@ class Messenger(quorate.Agent):
         for number in range(count):
             self.agents.get("receiver").tell.add(number)
 
+    async def ask_impatiently(self):
+        await sleep(DOUBT_S)
+        await self.agents.get("receiver").options(timeout=1).add(1)
+
+    async def set_timer(self):
+        self.timer(self.ask_impatiently, after=0.01)
+
     async def keep_context(self):
         self.turn_context = contextvars.copy_context()
 
@@ -72,8 +79,7 @@ class Starter(Messenger):
     kind = "unconfirmed.Starter"
 
     async def on_start(self):
-        await sleep(DOUBT_S)
-        await self.agents.get("receiver").options(timeout=1).add(1)
+        await self.ask_impatiently()
 
 
 @asynccontextmanager
@@ -205,17 +211,32 @@ async def test_an_ask_that_expires_unsent_does_not_count_against_its_receiver():
         del host.group.renew
 
 
-async def test_an_ask_that_expires_unsent_does_not_fail_the_start_of_its_agent():
-    async with late_confirmations(10) as (_, host, _, received):
+@pytest.mark.parametrize("ending", ["confirmed", "lost", "cut off", "killed"])
+async def test_an_ask_that_expires_unsent_does_not_fail_the_start_of_its_agent(ending):
+    async with late_confirmations(10) as (cluster, host, _, received):
+        agents, network = (await cluster.leader()).agents, cluster.world.network
         start = asyncio.ensure_future(
-            host.agents.start(Starter, "starter", hints={"host": host.id}, timeout=20)
+            agents.start(Starter, "starter", hints={"host": host.id}, timeout=30)
         )
         await sleep(DOUBT_S + 2)
         del host.group.renew
-        await sleep(2)
-        await host.agents.get("starter").add(0)
+        if ending == "lost":
+            host.runtime.agents.host_lease._abandon()
+        elif ending == "cut off":
+            await block(network, network.of(host.id), 5)
+        elif ending == "killed":
+            await cluster.kill(host)
         await start
+        await sleep(10)
         assert received == [1]
+
+
+async def test_a_timer_whose_ask_expires_unsent_is_reported(caplog):
+    async with late_confirmations(10) as (_, host, sender, _):
+        await sender.set_timer()
+        await sleep(DOUBT_S + 2)
+        del host.group.renew
+        assert "a timer raised Fenced" in caplog.text
 
 
 @pytest.mark.parametrize(
