@@ -670,6 +670,7 @@ class Runtime(Hooks):
         await self.mesh.close()
         self.folder.close(flush=flush)
         self.changes.stop()
+        await self.leases.undoing.stop()  # calls that ended during the shutdown may have added some
 
 
 def _agent_context(host: Runtime) -> AgentContext:
