@@ -193,7 +193,7 @@ class Activations:
             is_lease_late = activation.alive and not activation.holds
             self.lose(activation, LifecycleEvent.LOST)
             if is_lease_late and activation.turns:  # no new binding would repeat the failed hook
-                self.on_changes([(activation.name, activation.record, "")])
+                self._activate_if_wanted(activation.record)
             return
         starting = activation.record.status == "starting"
         hook = "on_start" if starting else "coming up"
@@ -249,19 +249,17 @@ class Activations:
                 if activation is not None and home_of(name) is None:
                     self._on_died(activation, why.partition(" ")[2])
                 continue
-            mine = record.host == self.context.host_id and record.lease == self.lease.lease
+            mine = self.lease.covers(record)
             kept = self._checkpoints.get((name, record.life))
             if kept is not None and not mine and record.epoch > kept[0]:
                 self.forget(name, record.life)  # the source may have failed to cancel the move
             if activation is None:
-                if mine and self._wanted(record):
-                    self._activate_quietly(record)
+                self._activate_if_wanted(record)
             elif activation.life == record.life and (mine or activation.epoch == record.epoch):
                 activation.take(record)
             elif activation.epoch < record.epoch:
                 self.on_rebound(activation, record)
-                if mine and name not in self.live and self._wanted(record):
-                    self._activate_quietly(record)
+                self._activate_if_wanted(record)
 
     def _wanted(self, record: AgentRecord) -> bool:
         """Return whether the agent must be activated without waiting for a message."""
@@ -272,9 +270,10 @@ class Activations:
         cls = self.classes.get(record.kind)
         return record.status == "placed" and cls is not None and cls.cls.eager
 
-    def _activate_quietly(self, record: AgentRecord) -> None:
+    def _activate_if_wanted(self, record: AgentRecord) -> None:
         try:
-            self.activate(record)
+            if self.lease.covers(record) and record.name not in self.live and self._wanted(record):
+                self.activate(record)
         except UsageError as error:
             self.context.on_problem(f"agent {record.name!r}: {error}")
             if record.status == "starting":

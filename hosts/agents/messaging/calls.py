@@ -438,8 +438,9 @@ class Calls:
         """Fail a message whose deadline has passed, or stop its turn first."""
         if message.ended:
             return
-        if any(gate.held_calls and not gate.ended.is_set() for gate in message.gates):
-            message.fail(Fenced(FENCED))  # it still waits for the lease, not for its receiver
+        waits_for_lease = any(gate.held_calls and not gate.ended.is_set() for gate in message.gates)
+        if waits_for_lease:
+            message.fail(Fenced(FENCED))
             return
         if message.stops and not message.stopping:
             self.stop_turn(message, "its deadline passed")

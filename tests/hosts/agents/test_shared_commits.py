@@ -8,6 +8,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import errors
+from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.state.commit import Committer
 
 sleep = asyncio.sleep  # tidy-ok: in virtual time
@@ -364,6 +365,14 @@ async def test_a_caller_that_has_the_reply_cannot_overtake_a_held_tell(monkeypat
         await asyncio.gather(counter.add(), counter.add("tell receiver"))
         await receiver.take("later")
         assert received == ["held", "later"]
+
+
+async def test_injected_bug_held_tells_leave_after_the_reply(monkeypatch):
+    release, loop = Calls._release, asyncio.get_running_loop()
+    monkeypatch.setattr(Calls, "_release", lambda *args: loop.call_later(1, release, *args))
+    with pytest.raises(AssertionError):
+        await test_a_caller_that_has_the_reply_cannot_overtake_a_held_tell(monkeypatch, "b")
+    assert received[0] == "later"
 
 
 class Bounded(Receiver):
