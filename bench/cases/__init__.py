@@ -39,7 +39,7 @@ from quorate.bench.cases import (
 )
 from quorate.bench.cases.context import Ask
 from quorate.bench.systems.base import System
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.systems.redis import Redis
 
 QUESTIONS: dict[str, Ask] = {
@@ -93,7 +93,7 @@ def about_agents(question: str) -> bool:
 
 def measures(question: str, kind: type[System]) -> bool:
     """Return whether the benchmark runs on this key-value system."""
-    if kind is RaftGroup:
+    if kind is QuorateGroup:
         return not about_agents(question) and question != "celery"
     if kind.only_for:
         return question in kind.only_for

@@ -15,7 +15,7 @@ from typing import Any
 from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.base import Work
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 
 VALUE_BYTES = 50_000
 FILL_WITHIN_S = 1200.0
@@ -33,11 +33,11 @@ async def ask(context: Context) -> None:
             f"{free_bytes / 1e9:.1f} GB are free, {DISK_FACTOR * wanted_bytes / 1e9:.1f} GB are "
             "needed: name another folder with --data"
         )
-    async with context.running(RaftGroup) as group:
+    async with context.running(QuorateGroup) as group:
         context.found["catch_up"] = await _one(context, group, wanted_bytes)
 
 
-async def _one(context: Context, group: RaftGroup, wanted_bytes: int) -> dict[str, Any]:
+async def _one(context: Context, group: QuorateGroup, wanted_bytes: int) -> dict[str, Any]:
     leader = await group.leader()
     follower = next(host for host in group.hosts if host != leader)
     await group.kill_host(follower)
@@ -74,7 +74,7 @@ async def _one(context: Context, group: RaftGroup, wanted_bytes: int) -> dict[st
     }
 
 
-async def _traffic(group: RaftGroup, leader: str) -> Load:
+async def _traffic(group: QuorateGroup, leader: str) -> Load:
     """Write sequentially in one-second loads until cancelled, and return the combined result."""
     whole = Load()
     try:

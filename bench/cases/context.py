@@ -19,7 +19,7 @@ from quorate.bench.paired_ratios import Figure
 from quorate.bench.plan import Plan
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import System
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.chaos.process.errors import ChildFailed
 
 SYNC_PROBE_S = 0.2
@@ -86,7 +86,7 @@ class Context:
         try:
             yield
         except ChildFailed as error:
-            if issubclass(kind, RaftGroup):
+            if issubclass(kind, QuorateGroup):
                 raise
             # Results are published, so a traceback with local paths goes only to the terminal.
             text = str(error).rstrip()
@@ -126,7 +126,7 @@ async def _start(system: System | AgentSystem, folder: Path) -> None:
     try:
         await system.start(folder)
     except Exception as error:
-        if isinstance(system, RaftGroup):
+        if isinstance(system, QuorateGroup):
             raise
         text = str(error) if isinstance(error, ChildFailed) else f"{type(error).__name__}: {error}"
         raise DidNotStart(text) from error

@@ -11,7 +11,7 @@ import time
 
 from quorate.bench.cases.context import Context
 from quorate.bench.report.summary_stats import summary
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 
 WITHIN_S = 15.0
 CATCH_UP_S = 30.0
@@ -22,14 +22,14 @@ PHASE_S = 0.3
 async def ask(context: Context) -> None:
     """Kill the leader again and again."""
     times_ms: list[float] = []
-    async with context.running(RaftGroup) as group:
+    async with context.running(QuorateGroup) as group:
         for _ in range(context.plan.kills):
             times_ms.append(await _one(group, context.rng.random() * PHASE_S))
             context.echo(f"failover {len(times_ms)}/{context.plan.kills}: {times_ms[-1]:.0f} ms")
             context.found["failover"] = {"kills": len(times_ms), "ms": summary(times_ms)}
 
 
-async def _one(group: RaftGroup, pause_s: float) -> float:
+async def _one(group: QuorateGroup, pause_s: float) -> float:
     leader = await group.leader()
     survivors = [host for host in group.hosts if host != leader]
     for host in survivors:

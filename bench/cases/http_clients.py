@@ -14,7 +14,7 @@ from quorate.bench.cases.throughput import row, write_keys
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.quorate_http import HttpGroup
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 
 IN_FLIGHT = (1, 8, 64)
 KEYS = 2_000
@@ -36,7 +36,7 @@ async def ask(context: Context) -> None:
     asked = works(context)
     for _ in range(context.plan.repetitions):
         for kind in context.systems:
-            ours = kind is RaftGroup
+            ours = kind is QuorateGroup
             if not ours and not kind.outside:
                 continue
             start = HttpGroup if ours else kind

@@ -11,7 +11,7 @@ import time
 
 from quorate.bench.cases.context import Context
 from quorate.bench.report.summary_stats import summary
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 
 WITHIN_S = 10.0
 CATCH_UP_S = 30.0
@@ -21,7 +21,7 @@ async def ask(context: Context) -> None:
     """Transfer leadership repeatedly."""
     until_write_ms: list[float] = []
     call_ms: list[float] = []
-    async with context.running(RaftGroup) as group:
+    async with context.running(QuorateGroup) as group:
         for n in range(context.plan.transfers):
             write, call = await _one(group, n)
             until_write_ms.append(write)
@@ -34,7 +34,7 @@ async def ask(context: Context) -> None:
             }
 
 
-async def _one(group: RaftGroup, n: int) -> tuple[float, float]:
+async def _one(group: QuorateGroup, n: int) -> tuple[float, float]:
     leader = await group.leader()
     others = [host for host in group.hosts if host != leader]
     to = others[n % len(others)]

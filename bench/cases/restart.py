@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from quorate.bench.cases.context import Context
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.chaos.process.child import Child, python_command
 from quorate.core.wire.port_allocator import free_addresses
 
@@ -57,7 +57,7 @@ async def _write_log(folder: Path, address: str, entries: int) -> None:
 
 async def _start(folder: Path, address: str, keys: int = 0) -> tuple[float, int]:
     """Start the host, then kill it. Return the seconds until it served, and its revision."""
-    group = RaftGroup(("a",))
+    group = QuorateGroup(("a",))
     group.folder, group.peers = folder, {"a": address}
     began = time.monotonic_ns()
     try:

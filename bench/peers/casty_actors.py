@@ -34,19 +34,13 @@ class Bump(Askable[tuple[str, int]]):
 @actor(initial=b"")
 async def echo(ctx: Context[bytes, Ask | Put]) -> None:
     """Echo the number, first storing the value if there is one."""
-    async for message in ctx.inbox:
-        if isinstance(message, Put):
-            await ctx.state.set(message.value)
-        message.reply_to.tell(message.n)
+    await _answer(ctx)
 
 
 @actor(initial=b"", durable="write")
 async def stored(ctx: Context[bytes, Ask | Put]) -> None:
     """Like `echo`, but every write also goes to the store."""
-    async for message in ctx.inbox:
-        if isinstance(message, Put):
-            await ctx.state.set(message.value)
-        message.reply_to.tell(message.n)
+    await _answer(ctx)
 
 
 @actor(initial=0, idle_after=timedelta(seconds=IDLE_AFTER_S))
@@ -65,3 +59,10 @@ async def counter(ctx: Context[int, Bump]) -> None:
     async for message in ctx.inbox:
         await ctx.state.set(ctx.state.value + 1)
         message.reply_to.tell((address or "", ctx.state.value))
+
+
+async def _answer(ctx: Context[bytes, Ask | Put]) -> None:
+    async for message in ctx.inbox:
+        if isinstance(message, Put):
+            await ctx.state.set(message.value)
+        message.reply_to.tell(message.n)

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems import peer_python, postgres
 from quorate.bench.systems.agent_system import PythonPeer
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.workers.usage import cpu_s
 
 START_TIMEOUT_S = 120.0
@@ -74,8 +74,8 @@ class LangGraphEmbedded(LangGraph):
 
     name = "langgraph-embedded"
     title = "quorate, on the leader of three hosts"
-    durable = RaftGroup.durable
-    hosts = RaftGroup.hosts
+    durable = QuorateGroup.durable
+    hosts = QuorateGroup.hosts
     leader = ""
 
     async def _start_hosts(self) -> str:

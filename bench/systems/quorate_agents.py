@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from quorate.bench.systems.agent_system import RUNS, TELLS, AgentSystem
-from quorate.bench.systems.quorate_kv import START_TIMEOUT_S, RaftGroup
+from quorate.bench.systems.quorate_kv import START_TIMEOUT_S, QuorateGroup
 
 
-class AgentGroup(RaftGroup, AgentSystem):
+class AgentGroup(QuorateGroup, AgentSystem):
     """Three hosts that run agents."""
 
     command_set: ClassVar[str] = "agents:AgentHostCommands"

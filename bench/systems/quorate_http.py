@@ -1,6 +1,6 @@
 """quorate hosts with the admin API enabled, and an HTTP client process.
 
-The hosts and the embedded load are those of `RaftGroup`, plus the `admin` setting. The external
+The hosts and the embedded load are those of `QuorateGroup`, plus the `admin` setting. The external
 load comes from one aiohttp process, like a service that does not embed quorate.
 """
 
@@ -11,10 +11,10 @@ from typing import Any
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.processes import HOSTS, run_load
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 
 
-class AdminGroup(RaftGroup):
+class AdminGroup(QuorateGroup):
     """A group whose hosts serve the admin API."""
 
     def __init__(self, hosts: tuple[str, ...] = HOSTS) -> None:

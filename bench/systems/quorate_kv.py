@@ -15,7 +15,7 @@ from quorate.core.version import VERSION
 CAUGHT_UP_POLL_S = 0.05
 
 
-class RaftGroup(LibrarySystem):
+class QuorateGroup(LibrarySystem):
     """The quorate group under test. The other quorate groups derive from this class."""
 
     name = "quorate"

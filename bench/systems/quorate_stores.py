@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 
 from quorate.bench.load.closed_loop import Load, together
 from quorate.bench.systems.processes import HOSTS
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.workers.usage import cpu_s
 from quorate.chaos.live.cluster.links import Condition, Links
 from quorate.chaos.process.errors import ChildFailed
@@ -21,7 +21,7 @@ COVER_WITHIN_S = 60.0
 LinkFactory = Callable[[Mapping[str, str]], Links]
 
 
-class StoreGroup(RaftGroup):
+class StoreGroup(QuorateGroup):
     """Hosts with stores. `links` creates the relays or proxies between their addresses."""
 
     command_set: ClassVar[str] = "stores:StoreCommands"

@@ -11,13 +11,13 @@ from typing import Any
 
 from quorate.bench.plan import FULL
 from quorate.bench.systems.base import Work
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.tools.profiler import report, running, sample
 
 
 async def profile(work: Work) -> str:
     """Run the load with py-spy on the leader and a follower; returns Markdown."""
-    group, seconds = RaftGroup(), work.seconds - 1
+    group, seconds = QuorateGroup(), work.seconds - 1
     async with running(group):
         if work.op == "get":
             await group.load(Work("put", 256, "leader", 2.0, 0.0))

@@ -22,7 +22,7 @@ from quorate.bench.load.closed_loop import Load
 from quorate.bench.plan import FULL
 from quorate.bench.report.blocks import Block, Heading, Prose, Table, as_markdown
 from quorate.bench.runner import data_home
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.workers.usage import cpu_s
 
 RATE_PER_S = 250
@@ -85,7 +85,7 @@ def _py_spy() -> str:
 
 
 @asynccontextmanager
-async def running(group: RaftGroup) -> AsyncGenerator[None]:
+async def running(group: QuorateGroup) -> AsyncGenerator[None]:
     """Start the hosts of `group` in a temporary folder, and remove both afterwards."""
     _py_spy()
     folder = Path(tempfile.mkdtemp(prefix="quorate-profile-", dir=data_home()))

@@ -21,7 +21,7 @@ from quorate.bench.cases import QUESTIONS
 from quorate.bench.cases.context import Context
 from quorate.bench.plan import FULL, QUICK
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from tests.bench.support import result
 
 pytestmark = pytest.mark.processes
@@ -30,7 +30,7 @@ ENV = {**os.environ, "PYTHONPATH": str(Path(quorate.__file__).parent.parent)}
 
 
 def test_every_group_names_a_command_set_that_exists() -> None:
-    groups = [RaftGroup]
+    groups = [QuorateGroup]
     while groups:
         group = groups.pop()
         assert pkgutil.resolve_name(f"quorate.bench.workers.{group.command_set}")

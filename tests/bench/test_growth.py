@@ -16,7 +16,7 @@ from quorate.bench.cases.context import Context
 from quorate.bench.plan import FULL, QUICK, Plan
 from quorate.bench.systems.quorate_growth import GrowthGroup
 from quorate.bench.systems.quorate_http import HttpGroup
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.workers.growth import item
 from quorate.bench.workers.usage import MB
 from tests.bench.support import lines_of
@@ -48,7 +48,7 @@ def grown(*rows: dict[str, Any]) -> dict[str, Any]:
 
 
 def context(folder: Path, plan: Plan) -> Context:
-    return Context(plan, [RaftGroup], [], folder, lambda _: None, random.Random(1))
+    return Context(plan, [QuorateGroup], [], folder, lambda _: None, random.Random(1))
 
 
 def test_the_report_shows_sizes_of_one_operation_below_each_other_and_what_was_left_out() -> None:

@@ -12,7 +12,7 @@ import pytest
 from quorate.bench.cases.context import Context
 from quorate.bench.plan import QUICK
 from quorate.bench.systems.base import Missing, System
-from quorate.bench.systems.quorate_kv import RaftGroup
+from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.systems.redis import Redis
 from quorate.chaos.process.errors import ChildFailed
 
@@ -29,7 +29,7 @@ class NoSuch(Redis):
         await self._start_server(host, command)
 
 
-class Ours(RaftGroup):
+class Ours(QuorateGroup):
     async def start(self, folder: Path) -> None:
         raise ChildFailed("ours")
 
@@ -51,20 +51,20 @@ def ask(run: Context, kind: type[System]) -> list[str]:
 
 
 def test_a_peer_that_does_not_start_is_reported_with_its_output(tmp_path: Path) -> None:
-    run = context(tmp_path, RaftGroup, NoSuch)
+    run = context(tmp_path, QuorateGroup, NoSuch)
     assert ask(run, NoSuch) == []
     assert "Bad directive: no-such" in run.lost["no-such"]
-    assert run.systems == [RaftGroup]
+    assert run.systems == [QuorateGroup]
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.runner(run=asyncio.run)
 async def test_a_peer_that_fails_later_is_named_and_asked_the_next_question(tmp_path: Path) -> None:
-    run = context(tmp_path, RaftGroup, NoSuch)
+    run = context(tmp_path, QuorateGroup, NoSuch)
     async with run.unless_lost(NoSuch):
         raise ChildFailed("too slow")
     assert run.lost == {"no-such": "too slow"}
-    assert run.systems == [RaftGroup, NoSuch]
+    assert run.systems == [QuorateGroup, NoSuch]
 
 
 def test_a_failed_start_of_quorate_is_not_skipped(tmp_path: Path) -> None:
