@@ -200,13 +200,14 @@ class StrongPlane:
         version: int = -1,
         timeout_s: float,
         request_id: str = "",
+        stamp: int = 0,
     ) -> StrongWrite:
-        """Write a value, or delete it if None, with a stamp above `floor`.
+        """Write a value, or delete it if None, with `stamp` or else a new stamp above `floor`.
 
         If `version` is 0 or more, raises `Refused` unless the key has exactly that version.
         """
         index, term, answer = await self.propose(
-            store, key, value, floor, version, timeout_s, request_id
+            store, key, value, floor, version, timeout_s, request_id, stamp=stamp
         )
         if results.is_failed(answer):
             raise_refusal(store, key, answer)
@@ -294,10 +295,12 @@ class StrongPlane:
         timeout_s: float,
         request_id: str = "",
         tries: int = -1,
+        stamp: int = 0,
     ) -> Applied:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
+        new_stamp = self._new_stamp(stamp or floor)  # refuses a stamp that is too far ahead
         command = commands.put_stamped(
-            key, value, self._new_stamp(floor), STORE_PREFIX + store, version=version
+            key, value, stamp or new_stamp, STORE_PREFIX + store, version=version
         )
         self._counts["writes"] += 1
         size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32

@@ -95,6 +95,8 @@ class LogParts:
         self.own = LocalEventWriter(storage, self.keys, self.copies)
         self.seen: Version = {}
         """The version of the log that callers on this host have seen."""
+        self.strong_read_level: ReadLevel = "linearizable"
+        """The default read level if the log is strong."""
 
 
 class EventLog:
@@ -263,16 +265,17 @@ class EventLog:
     ) -> list[Event]:
         """Read a range of events in order.
 
-        In a linearizable read, positions are version numbers, starting at 1. In other reads, they
-        are stamps or version dicts (`{strand: number}`).
+        In a `latest` or linearizable read, an integer position is the version of a strong event,
+        starting at 1. In other reads, it is a stamp. A position may also be a version dict
+        (`{strand: number}`).
 
         Args:
             from_: The first position to include. Defaults to the start of the log.
             to: The last position to include. Defaults to the end of the log.
             after: Instead of `from_`, read the events that are not in this version, including late
                 arrivals. `version_of` computes the version for the next page.
-            level: The read level. Defaults to `session` if a session is given, `linearizable` for a
-                strong log, and `local` otherwise.
+            level: The read level. Defaults to `session` if a session is given, `latest` for an
+                agent's strong log, `linearizable` for a store's, and `local` otherwise.
             session: The session to read in.
             limit: The maximum number of events, from 1 to 10,000.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
@@ -287,9 +290,10 @@ class EventLog:
         if not 1 <= limit <= READ_EVENTS_MAX:
             raise UsageError(f"limit must be 1 to {READ_EVENTS_MAX}, not {limit!r}")
         how = self._how(level, session, timeout)
-        start = self._version(after, how) if after is not None else await self._start(from_, how)
+        start = await (self._start(from_, how) if after is None else self._version(after, how))
+        target = await self._target(to, how)
         found: list[Event] = []
-        async with aclosing(self._reading.walk(start, self._target(to, how), how)) as walk:
+        async with aclosing(self._reading.walk(start, target, how)) as walk:
             async for event, counts in walk:
                 self._saw(event)
                 if counts:
@@ -309,14 +313,15 @@ class EventLog:
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
 
         Returns:
-            The number of strong events for a linearizable read, and otherwise `{strand: number}`.
+            The number of strong events for a `latest` or linearizable read, which is what
+            `expected_version` compares. Otherwise `{strand: number}`.
 
         Raises:
             Unavailable: The read level could not be satisfied before the deadline.
         """
         how = self._how(level, session, timeout)
-        if how.strong:
-            await self._reading.strands(how)
+        if how.is_numbered:
+            await self._reading.strands(how._replace(level="linearizable"))
             return self._strong.length()
         return await self._reading.before_stamp(1 << 63, how)
 
@@ -375,7 +380,7 @@ class EventLog:
     ) -> AsyncGenerator[Event]:
         how = self._how(level, session, None)
         if after is not None:
-            seen = self._version(after, how)
+            seen = await self._version(after, how)
         elif from_ is not None:
             seen = await self._start(from_, how)
         else:
@@ -433,7 +438,7 @@ class EventLog:
             Unavailable: The read level could not be satisfied before the deadline.
         """
         how = self._how(level, session, timeout)
-        target = self._target(None if at == "latest" else at, how)
+        target = await self._target(None if at == "latest" else at, how)
         return await self._fold_runner.rebuild(
             fold, initial, target, how, name=name, fold_version=fold_version
         )
@@ -443,12 +448,13 @@ class EventLog:
     def _how(self, level: Any, session: Any, timeout: float | None) -> EventReadOptions:
         if level is None:
             strong = self._level == "strong" and session is None
-            level = "linearizable" if strong else "local" if session is None else "session"
+            weak_level = "local" if session is None else "session"
+            level = self._parts.strong_read_level if strong else weak_level
         return EventReadOptions(level, session, timeout)
 
-    def _version(self, place: Place, how: EventReadOptions) -> Version:
-        if isinstance(place, int) and how.strong:
-            return {STRONG: place}
+    async def _version(self, place: Place, how: EventReadOptions) -> Version:
+        if isinstance(place, int) and how.is_numbered:
+            return await self._reading.up_to(place, how)
         if isinstance(place, int) or place is None:
             raise UsageError("after= takes a version of the log (log.version_of), not a number")
         return named.check_version(place)
@@ -457,18 +463,18 @@ class EventLog:
         """Return the version of the log just before a position."""
         if place is None or place == 0:
             return {}
+        if isinstance(place, int) and how.is_numbered:
+            return await self._reading.up_to(place - 1, how)
         if isinstance(place, int):
-            return (
-                {STRONG: place - 1} if how.strong else await self._reading.before_stamp(place, how)
-            )
+            return await self._reading.before_stamp(place, how)
         return {s: number - 1 for s, number in named.check_version(place).items()}
 
-    def _target(self, place: Place | str, how: EventReadOptions) -> Target:
+    async def _target(self, place: Place, how: EventReadOptions) -> Target:
         if place is None:
             return Target()
-        if isinstance(place, int):
-            return Target(version={STRONG: place}) if how.strong else Target(stamp=place)
-        return Target(version=named.check_version(place))
+        if isinstance(place, int) and not how.is_numbered:
+            return Target(stamp=place)
+        return Target(version=await self._version(place, how))
 
     # --- waiting and shutdown ---------------------------------------------------------------------
 

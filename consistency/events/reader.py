@@ -12,6 +12,7 @@ from quorate.consistency.events.event import STRONG, Event, Keys, Version, from_
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.events.snapshot_policy import Target
 from quorate.consistency.events.strong import StrongStrand
+from quorate.consistency.store.levels import STRONG_READ_LEVELS
 from quorate.core.errors import Unavailable
 
 # --------------------------------------------------------------------------------------------------
@@ -139,6 +140,16 @@ class EventReadOptions(NamedTuple):
     def strong(self) -> bool:
         return self.level == "linearizable"
 
+    @property
+    def is_numbered(self) -> bool:
+        """Whether an integer position is the version of a strong event, and not a stamp."""
+        return self.level in STRONG_READ_LEVELS
+
+    @property
+    def weak_level(self) -> Any:
+        """The level at which to read the other events. A `latest` read would adopt their keys."""
+        return "local" if self.level == "latest" else self.level
+
 
 class LogReader:
     """Reads one log on one host."""
@@ -151,10 +162,11 @@ class LogReader:
 
     async def strands(self, how: EventReadOptions) -> list[str]:
         """Wait for the read level, and return the names of the strands."""
-        if how.strong:
+        if how.is_numbered:
             await self._storage.group.read_point("linearizable", how.timeout)
+        if how.strong:
             return [STRONG]
-        await self._storage.wait_readable(how.level, how.session, how.timeout)
+        await self._storage.wait_readable(how.weak_level, how.session, how.timeout)
         return [STRONG, *sorted(await self._storage.elements(self._keys.strands, None, None))]
 
     async def get(self, strand: str, number: int, how: EventReadOptions) -> Event | None:
@@ -165,7 +177,7 @@ class LogReader:
         if self._storage.is_whole():
             row = self._storage.peek(key)
         else:
-            row = await self._storage.fetch(key, how.level, how.session, how.timeout)
+            row = await self._storage.fetch(key, how.weak_level, how.session, how.timeout)
         return from_row(self._keys.log, strand, number, row)
 
     async def walk(
@@ -207,6 +219,15 @@ class LogReader:
             if event is not None:
                 found[strand] = event.order
         return found
+
+    async def up_to(self, number: int, how: EventReadOptions) -> Version:
+        """Return the version that ends with the strong event `number`."""
+        if how.strong or number < 1:
+            return {STRONG: number}
+        await self._storage.group.read_point("linearizable", how.timeout)
+        event = self._strong.get(number)
+        older = await self.before_stamp(1 << 63 if event is None else event.stamp, how)
+        return older | {STRONG: number}
 
     async def before_stamp(self, stamp: int, how: EventReadOptions) -> Version:
         """The version of everything older than `stamp`."""

@@ -133,6 +133,7 @@ class ReplicaComponents:
         self.exchange = ExchangeStates(self)
         self.rescans = Rescans(self)
         self.announcements = Announcements(self)
+        self.merger.on_first_key = self.announcements.on_first_key
         self.clocks = ClockAgreement(self, tell=lambda: self.announcements.tell(now=True))
         self.actor_selector = ActorSelector(
             host_id=host_id,

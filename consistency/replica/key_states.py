@@ -63,8 +63,11 @@ class StoreStates:
         """By partition, the keys passed to `pin`."""
         self.order = KeyOrder(definition.name, self)
         self._points: dict[str, int] = {}
+        self.has_had_keys = False
+        """Whether the store has had a key on this host since it started."""
         for row_key, page in disk.scan(MERKLE, self.prefix, self.end()):
             self.tree.load_page(row_key[2], page)
+            self.has_had_keys = True
         for key, _ in disk.scan(DEAD, self.prefix, self.end()):
             self.candidates[key[4:].decode()] = None
 
@@ -140,6 +143,7 @@ class StoreStates:
 
     def add(self, key: str, state: KeyState) -> None:
         """Add the state of a new key."""
+        self.has_had_keys = True
         self.states[key] = state
         self.dirty[key] = None
 

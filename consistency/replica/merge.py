@@ -65,6 +65,8 @@ class StateMerger:
         self.missing: Callable[[int, int], frozenset[int]] = lambda partition, replicas: frozenset()
         self.pinned: Callable[[str, str], bool] = lambda store, key: False
         """Whether a key's tombstone must be kept because it hides a strong value."""
+        self.on_first_key: Callable[[], None] = lambda: None
+        """Called when a store gets its first key on this host."""
         self.changes = 0
 
     # --- missing keys and the cut -----------------------------------------------------------------
@@ -118,6 +120,9 @@ class StateMerger:
         state.lsn = group
         if state.digest is None and key not in held.states:
             held.order.on_new(key)
+            if not held.has_had_keys:
+                held.has_had_keys = True
+                self.on_first_key()
         elif key in held.order.dead:
             held.order.on_back(key)
         held.states[key] = state

@@ -19,6 +19,7 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
 from quorate.consistency.store.admission import StoreBacklog
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
+from quorate.consistency.store.forwarded_writes import ForwardedWrites
 from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.lost_keys import LostKeys
 from quorate.consistency.store.owner_timeouts import OwnerTimeouts
@@ -88,6 +89,7 @@ class StoreContext(ReplicaHooks):
         self.strong = StrongPlane(group, self._new_stamp, self.catalog)
         self.shadowed = ShadowedValues(self)
         self.backlog = StoreBacklog()
+        self.forwarded = ForwardedWrites(group.clock.monotonic)
         # Each wait follows an update, for which the writer has checked the caller's loop.
         self.durable = DurableQueue(context.make_future, group.deadlines)
         self.held = ReplicationWaitQueue(loop.create_future, group.deadlines)

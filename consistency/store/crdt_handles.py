@@ -54,7 +54,7 @@ class Handle(PublicApi, Generic[V]):
         """Read the merged value.
 
         Args:
-            **options: See `ReadOptions`. CRDTs have no `linearizable` read.
+            **options: See `ReadOptions`. CRDTs have no `latest` or `linearizable` read.
 
         Returns:
             The value, or the type's empty value if the key does not exist.

@@ -12,7 +12,7 @@ from quorate.consistency.replica.states import GROUP, CrdtState, joined
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.former_owners import departures
 from quorate.consistency.store.key_versions import version_of
-from quorate.consistency.store.levels import OnPartition, UpdateLevel
+from quorate.consistency.store.levels import OnPartition, StartFrom, UpdateLevel
 from quorate.consistency.store.merge_functions import Merger
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
@@ -50,8 +50,8 @@ class UpdateRequest(NamedTuple):
     request_id: str = ""
     retry: Retry | None = None
     """The retry policy. None within a single attempt, and for updates without an ID or retries."""
-    from_newest: bool = False
-    """Whether a strong update starts from the newest value of any level."""
+    start_from: StartFrom | None = None
+    """See `Store.update`."""
 
     @property
     def after(self) -> Past:
@@ -70,6 +70,8 @@ class Keyspace:
         self.merger: Merger | None = None
         self.whole = False
         self.among: Among = None
+        self.adopting: set[str] = set()
+        """The keys whose weak write this host is making strong."""
         self.redefine(definition)
 
     def redefine(self, definition: StoreDef) -> None:
@@ -108,6 +110,14 @@ class Keyspace:
 
     def is_home(self, key: str) -> bool:
         return self.whole or self.plane.host_id in self.homes(key)
+
+    def reachable_owners(self, key: str, first: str = "") -> list[str]:
+        """Return the other owners in the order in which to ask them.
+
+        `first` defaults to the owner that made this host's last update of the key.
+        """
+        plane = self.plane
+        return plane.nearest(self.homes(key), first or plane.forwarded.last(self.name, key).owner)
 
     def absent_holders(self, key: str) -> list[str]:
         """Return the unreachable members that may have the only copies of a key."""

@@ -9,11 +9,13 @@ from quorate.core.errors import UsageError
 PlainLevel = Literal["strong", "session", "eventual"]
 """The update levels of values that are not CRDTs."""
 UpdateLevel = Literal["strong", "session", "eventual", "crdt"]
-ReadLevelName = Literal["linearizable", "session", "local"]
+ReadLevelName = Literal["latest", "linearizable", "session", "local"]
 OnPartition = Literal["pause", "continue", "degraded"]
 
 UPDATE_LEVELS: Final = ("strong", "session", "eventual", "crdt")
-READ_LEVELS: Final = ("linearizable", "session", "local")
+READ_LEVELS: Final = ("latest", "linearizable", "session", "local")
+STRONG_READ_LEVELS: Final = ("latest", "linearizable")
+"""The read levels that ask the Raft group."""
 ON_PARTITION: Final = ("pause", "continue", "degraded")
 
 BOUND_MS_MAX: Final = 24 * 3600 * 1000
@@ -37,11 +39,11 @@ ReadLevel = ReadLevelName | Bounded
 StartFrom = Literal["strong", "newest"]
 
 
-def starts_from_newest(start_from: object) -> bool:
-    """Return whether `start_from=` is "newest". Raises `UsageError` for an unknown value."""
-    if start_from not in ("strong", "newest"):
+def check_start_from(start_from: StartFrom | None) -> StartFrom | None:
+    """Return `start_from`, or raise `UsageError` for an unknown value."""
+    if start_from not in (None, "strong", "newest"):
         raise UsageError(f"start_from must be 'strong' or 'newest', not {start_from!r:.60}")
-    return start_from == "newest"
+    return start_from
 
 
 def bounded(*, ms: float | None = None, versions: int | None = None) -> Bounded:
@@ -110,10 +112,8 @@ def check_read_level(level: object, *, crdt: bool, what: str) -> ReadLevel:
             f"{what}: there is no read level {level!r}; use one of {', '.join(READ_LEVELS)}, or "
             "bounded(ms=, versions=)"
         )
-    if crdt and level == "linearizable":
-        raise UsageError(
-            f"{what}: a CRDT has no linearizable read; use local, session or bounded(ms=)"
-        )
+    if crdt and level in STRONG_READ_LEVELS:
+        raise UsageError(f"{what}: a CRDT has no {level} read; use local, session or bounded(ms=)")
     return level  # type: ignore[return-value]
 
 

@@ -58,22 +58,23 @@ class Listing:
         for key in sorted(own | listed):
             if (last is not None and key > last) or len(found) == limit:
                 break
-            if (key in own and key in listed) or await self._settle(key, key in own, until):
+            # Some hosts may not have received this host's delete of the key yet.
+            is_listed = key in listed and not plane.forwarded.last(core.name, key).is_delete
+            is_agreed = is_listed and (key in own or core.view(key).version is None)
+            if is_agreed or await self._settle(key, key in own, until):
                 found.append(key)
         return found, last
 
     async def _settle(self, key: str, exists_here: bool, until: float) -> bool:
-        """Decide on a key that either only this host or only other hosts have listed.
+        """Decide on a key about which this host and others disagree.
 
         What a host has of a key that it does not own can be older than the owners' state, or newer.
         """
         core, plane = self._core, self._core.plane
-        if not exists_here and core.view(key).version is None:
-            return True
         if core.is_home(key):
             return core.view(key).exists
         past = core.after_own_update(key, Past({}, plane.strong.applied_index))
-        for peer in plane.nearest(core.homes(key)):
+        for peer in core.reachable_owners(key):
             with suppress(Unavailable):
                 share_s = min(plane.left(until), SETTLE_TIMEOUT_S)
                 view, _ = await self._forward.read(core, peer, key, "session", past, share_s)

@@ -55,13 +55,14 @@ class ReadOptions(TypedDict, total=False):
     Attributes:
         session: The session that records the read.
         timeout: Seconds to wait. Defaults to the host's `timeout_s`.
-        on_partition: With `degraded`, a linearizable read in a minority returns the local value.
-            With `pause`, a bounded read fails unless its bound covers all members.
+        on_partition: With `degraded`, a `latest` or linearizable read in a minority returns the
+            local value. With `pause`, a bounded read fails unless its bound covers all members.
     """
 
     level: ReadLevel | None
-    """`linearizable`, `session`, `local` or `bounded(ms=, versions=)`. Defaults to `session` if a
-    session is given, `linearizable` in a strong store, and `local` otherwise.
+    """`latest`, `linearizable` (only strong writes), `session`, `local` or `bounded(ms=,
+    versions=)`. Defaults to `session` if a session is given, `latest` in a strong store, and
+    `local` otherwise.
     """
     session: Session | None
     timeout: float | None
@@ -194,13 +195,13 @@ def wanted_read(
     session: Any = options.get("session")
     level: Any = options.get("level")
     if level is None:
-        own = "linearizable" if defaults.consistency == "strong" and not crdt else "local"
+        own = "latest" if defaults.consistency == "strong" and not crdt else "local"
         level = own if session is None else "session"
     policy: Any = options.get("on_partition", defaults.on_partition)
     if (
         not READ_NAMES_SET.issuperset(options)
         or (session is not None and type(session) is not Session)
-        or (level == "linearizable" and crdt)
+        or (crdt and level in levels.STRONG_READ_LEVELS)
         or (level == "session" and session is None)
         or not (type(level) is Bounded or level in levels.READ_LEVELS)
         or policy not in levels.ON_PARTITION

@@ -15,16 +15,17 @@ from typing import NamedTuple
 from quorate.consistency.replica.definitions import check_key
 from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel
+from quorate.consistency.store.levels import STRONG_READ_LEVELS, Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.owner_choice import first_answer
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
+from quorate.consistency.store.strong_reads import StrongReads
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.store.visible_state import View, seen_of, strong_view
+from quorate.consistency.store.visible_state import View, seen_of
 from quorate.consistency.store.writes import CUT_OFF
-from quorate.core.errors import NotCommitted, StaleReplica, Unavailable, UsageError
+from quorate.core.errors import NotCommitted, StaleReplica, Unavailable
 
 MAX_WAIT_S = 0.03
 """How long a session waits for its own host before it asks another one."""
@@ -55,6 +56,7 @@ class Reads:
         self._core = core
         self._forward = forward
         self._plane = core.plane
+        self._strong = StrongReads(core, forward)
 
     def asked_for(self, elements: Sequence[bytes]) -> Reads:
         """Return a reader for only these elements of a set. A remote host may return more."""
@@ -67,12 +69,26 @@ class Reads:
         session: Session | None,
         on_partition: OnPartition,
         until: float,
+        *,
+        needs_version: bool = False,
     ) -> ReadResult:
-        """Read a key at `level`. Raises `StaleReplica` or another `NotCommitted` error."""
+        """Read a key at `level`. Raises `StaleReplica` or another `NotCommitted` error.
+
+        For `needs_version`, see `StrongReads.latest`.
+        """
         if level == "local":
             seen = await self._local(key, until)
-        elif level == "linearizable":
-            seen = await self._linearizable(key, on_partition, until)
+        elif level in STRONG_READ_LEVELS:
+            try:
+                if level == "latest":
+                    view = await self._strong.latest(key, until, needs_version=needs_version)
+                else:
+                    view = await self._strong.linearizable(key, until)
+                seen = ReadResult(view, self._plane.host_id)
+            except CUT_OFF:
+                if on_partition != "degraded":
+                    raise
+                seen = (await self._local(key, until))._replace(degraded=True)
         elif isinstance(level, Bounded):
             seen = await self._bounded(key, level, on_partition, until)
         else:
@@ -176,27 +192,6 @@ class Reads:
                 "reached, and this host has no copy"
             )
         return ReadResult(view, plane.host_id)
-
-    # --- linearizable -----------------------------------------------------------------------------
-
-    async def _linearizable(self, key: str, on_partition: OnPartition, until: float) -> ReadResult:
-        core, plane = self._core, self._plane
-        state = core.crdt(key)
-        if state is not None:
-            raise UsageError(
-                f"{core.what(key)} is a {state.kind}, which has no linearizable read; use local, "
-                "session or bounded(ms=)"
-            )
-        try:
-            core.refuse_without_majority(key)
-            started = plane.clock.monotonic()
-            record = await plane.strong.read(core.name, key, plane.left(until))
-            plane.strong_fresh_at = max(plane.strong_fresh_at, started)
-            return ReadResult(strong_view(record), plane.host_id)
-        except CUT_OFF:
-            if on_partition != "degraded":
-                raise
-        return (await self._local(key, until))._replace(degraded=True)
 
     # --- session and bounded ----------------------------------------------------------------------
 

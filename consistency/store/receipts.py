@@ -97,8 +97,8 @@ class Entry(NamedTuple, Generic[V]):
     level: str
     """The requested read level."""
     degraded: bool
-    """True for a linearizable read that was served locally during a network partition, and for a
-    bounded read whose bound does not cover the writes of unreachable hosts.
+    """True for a `latest` or linearizable read that was served locally during a network
+    partition, and for a bounded read whose bound does not cover the writes of unreachable hosts.
     """
     siblings: tuple[V, ...]
     """All concurrent values, newest first. Without a conflict, there is at most one."""

@@ -18,6 +18,7 @@ from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
+from quorate.consistency.store.forwarded_writes import ForwardedWrite
 from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
@@ -223,6 +224,8 @@ class StoreRpc:
         plane = self._plane
         past = NO_PAST if wanted.session is None else wanted.session.past
         past = core.after_own_update(key, past)
+        # The owner may lack this host's last write of the key, and its clock may be behind.
+        floor = max(past.stamp, core.floor(key), plane.forwarded.last(core.name, key).stamp)
         if call[0] == "op":
             call = [*call[:3], packed(call[3])]
         owners = list(filter(plane.is_member, core.homes(key)))
@@ -254,7 +257,7 @@ class StoreRpc:
                 options,
                 _flat(past),
                 past.strong,
-                past.stamp,
+                floor,
                 int((left_s - wait_s) * 900),  # the owner counts from the arrival
             ]
             try:
@@ -278,7 +281,10 @@ class StoreRpc:
             finally:
                 if self._draining:
                     plane.notification.notify()
-            return self.receipt(answer, wanted)
+            receipt = self.receipt(answer, wanted)
+            forwarded = ForwardedWrite(peer, receipt.version.stamp, call == ["put", None])
+            plane.forwarded.add(core.name, key, forwarded)
+            return receipt
         if refusal is not None:
             return await fail_soon(plane.group.own_loop.create_future(), refusal)
         self._counts["hinted"] += 1
@@ -316,7 +322,7 @@ class StoreRpc:
         try:
             wire = await first_answer(
                 plane,
-                plane.nearest(core.homes(key), first),
+                core.reachable_owners(key, first),
                 lambda peer: self._state_at(peer, core, key, past, plane.left(until)),
             )
         except Unavailable as error:

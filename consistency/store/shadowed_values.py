@@ -42,13 +42,15 @@ class ShadowedValues:
     def __init__(self, plane: Plane) -> None:
         self._plane = plane
         self._warned: set[str] = set()
+        self.warned_reads: set[str] = set()
+        """The stores in which a linearizable read has hidden a newer value."""
         self._followed: set[str] = set()
         self._due: dict[tuple[str, str], None] = {}
 
     # --- plain values -----------------------------------------------------------------------------
 
     def report_ignored(self, store: str, key: str, ignored: View, written: StrongRecord) -> None:
-        """Report that a strong update or compare-and-set replaced a value it did not read."""
+        """Report that an update with `start_from="strong"` replaced a value it did not read."""
         actor, seq, stamp = ignored.version or (NO_ACTOR, 1, 0)
         values: Sequence[bytes | None] = ignored.siblings or (None,)
         losers = [RegisterEntry(actor or NO_ACTOR, seq, stamp, value) for value in values]
@@ -56,11 +58,22 @@ class ShadowedValues:
         if store not in self._warned:
             self._warned.add(store)
             log.warning(
-                "store %r, key %.60r: a strong update or cas reads only strong writes, and has "
-                "hidden a newer write of another level. The hidden value is on the conflict feed. "
-                "Use update(start_from='newest'), or promote() the key first. This warning is "
+                "store %r, key %.60r: an update with start_from='strong' has hidden a newer write "
+                "of another level, which is now on the conflict feed. Omit start_from, or pass "
+                "start_from='newest'. This warning is logged once per store",
+                store,
+                key,
+            )
+
+    def warn_of_read(self, store: str, what: str) -> None:
+        """Log, once per store, that a linearizable read of `what` has hidden a newer value."""
+        if store not in self.warned_reads:
+            self.warned_reads.add(store)
+            log.warning(
+                "%s: a read with level='linearizable' sees only strong writes, and has hidden a "
+                "newer write of another level. Use level='latest' to read it. This warning is "
                 "logged once per store",
-                *(store, key),
+                what,
             )
 
     def on_changed(self, store: str, key: str) -> None:

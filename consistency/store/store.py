@@ -17,7 +17,7 @@ from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among, Keyspace, UpdateRequest
-from quorate.consistency.store.levels import PlainLevel, StartFrom, UpdateLevel, starts_from_newest
+from quorate.consistency.store.levels import PlainLevel, StartFrom, UpdateLevel, check_start_from
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.options import (
     Defaults,
@@ -84,7 +84,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         ```python
         store = host.store("carts")
         await store.put("ann", {"qty": 2}, consistency="strong")
-        cart = await store.get("ann", level="linearizable")
+        cart = await store.get("ann", level="latest")
         await store.pn_counter("visits").increment()
         ```
     """
@@ -158,23 +158,23 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         fn: Callable[[Any], V],
         *,
         default: Any = None,
-        start_from: StartFrom = "strong",
+        start_from: StartFrom | None = None,
         **options: Unpack[UpdateOptions],
     ) -> Receipt:
         """Read a value, apply a function to it, and write the result.
 
-        A strong update is linearizable. It is a compare-and-set that is retried until the deadline,
-        so `fn` may run more than once. At other levels, the update is atomic on this host only, and
-        the store's resolver handles concurrent updates from other hosts.
+        A strong update is a compare-and-set that is retried until the deadline, so `fn` may run
+        more than once. At other levels, the update is atomic on this host only, and the store's
+        resolver handles concurrent updates from other hosts.
 
         Args:
             key: The key, 1 to 448 bytes of UTF-8.
             fn: A synchronous function from the current value to the new value. If it raises an
                 exception, nothing is written.
             default: The argument of `fn` if the key does not exist.
-            start_from: What a strong update reads. `"strong"` is the last strong write, and a newer
-                write of another level then goes to the conflict feed. `"newest"` is the newest
-                value on any reachable owner.
+            start_from: What a strong update reads. By default, it reads like `level="latest"`.
+                `"newest"` asks every reachable owner. `"strong"` reads the last strong write, and
+                a newer write of another level then goes to the conflict feed.
             **options: See `UpdateOptions`.
 
         Returns:
@@ -188,7 +188,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         """
 
         def write(asked: UpdateRequest) -> Awaitable[Receipt]:
-            asked = asked._replace(from_newest=starts_from_newest(start_from))
+            asked = asked._replace(start_from=check_start_from(start_from))
             return self._writes.update(key, fn, default, asked)
 
         return await self._write(check_key(key), options, write)
@@ -228,11 +228,13 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     ) -> Receipt:
         """Write a value at the strong level if the key has the expected version (compare-and-set).
 
+        A write of any level changes the version.
+
         Args:
             key: The key, 1 to 448 bytes of UTF-8.
             value: The new value.
-            version: The `version.seq` of a strong receipt or of a linearizable `get_entry`. Pass 0
-                to require that the key does not exist.
+            version: The `version.seq` of a strong receipt, or of a `get_entry` at the level
+                `latest`. Pass 0 to require that the key does not exist.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
             session: The session that records the write.
             request_id: Makes the call idempotent: a repeated call with this ID returns the first
@@ -244,6 +246,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
         Raises:
             Refused: The key has another version. Nothing was written.
+            Siblings: The key has unresolved concurrent values.
             WrongType: The key holds a CRDT.
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
@@ -370,7 +373,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             WrongType: The value does not match `type`.
             Unreadable: The value is damaged, or a later version of quorate wrote it.
             StaleReplica: No reachable host could satisfy the read level before the deadline.
-            Unavailable: A linearizable read could not reach a majority.
+            Unavailable: A `latest` or linearizable read could not reach a majority.
         """
         if type is not None:
             typed.check_type(type)
@@ -416,9 +419,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
         Raises:
             StaleReplica: No reachable host could satisfy the read level before the deadline.
-            Unavailable: A linearizable read could not reach a majority.
+            Unavailable: A `latest` or linearizable read could not reach a majority.
         """
-        seen = await self._read(key, options)
+        seen = await self._read(key, options, needs_version=True)
         view = seen.view
         return Entry(
             key,
@@ -444,7 +447,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
         Raises:
             StaleReplica: No reachable host could satisfy the read level before the deadline.
-            Unavailable: A linearizable read could not reach a majority.
+            Unavailable: A `latest` or linearizable read could not reach a majority.
         """
         view = (await self._read(key, options)).view
         return [codec.show_value(value, self._what, key) for value in view.siblings]
@@ -612,17 +615,23 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         return wanted_read(self._core, self._defaults, key, options, crdt=crdt)
 
     async def _read(
-        self, key: str, options: Any, *, crdt: bool = False, among: Among = None
+        self,
+        key: str,
+        options: Any,
+        *,
+        crdt: bool = False,
+        among: Among = None,
+        needs_version: bool = False,
     ) -> ReadResult:
         check_key(key)
         asked = self._wanted_read(key, options, crdt=crdt)
         await self._ready(options)
         core, reads = self._core, self._reads if among is None else self._reads.asked_for(among)
-        seen = await reads.read(key, asked.level, asked.session, asked.on_partition, asked.until)
+        seen = await reads.read(key, *asked, needs_version=needs_version)
         if not core.is_deleted:
             return seen
         options = {**options, "timeout": self._plane.left(asked.until)}
-        return await self._read(key, options, crdt=crdt, among=among)
+        return await self._read(key, options, crdt=crdt, among=among, needs_version=needs_version)
 
     def __repr__(self) -> str:
         return f"<Store {self.name!r} at {self._plane.host_id!r}>"

@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
-from typing import Final
 
 from quorate.consistency.replica.states import GROUP
+from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
-from quorate.consistency.store.rpc import NO_PAST, StoreRpc
-from quorate.consistency.store.visible_state import NOTHING, REGISTER, View
+from quorate.consistency.store.rpc import StoreRpc
+from quorate.consistency.store.visible_state import REGISTER, View
 from quorate.consistency.strong_plane import StrongRecord, StrongWrite
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, Refused, Siblings, Unavailable, WrongType
-
-CHECK_S: Final = 0.5
-CHECK_RATIO: Final = 0.25
-"""A strong write waits for an owner no longer than `CHECK_S`, or this share of its timeout."""
+from quorate.core.errors import NotCommitted, Refused, Siblings, WrongType
 
 
 class StrongWrites:
@@ -31,7 +26,7 @@ class StrongWrites:
         """Write a value; None deletes."""
         core, plane = self._core, self._plane
         remote = None
-        if not core.is_home(key) and core.record(key).value is None:  # it could be a CRDT
+        if core.record(key).value is None:  # it could be a CRDT
             remote = await self._ask_owner(key, wanted)
         return await plane.strong.put(
             core.name,
@@ -45,21 +40,24 @@ class StrongWrites:
     async def update(
         self, key: str, function: Callable[[bytes | None], bytes], wanted: UpdateRequest
     ) -> StrongWrite:
-        """Apply `function` to the strong value or, if `wanted.from_newest`, to the newest one."""
+        """Apply `function` to the key's value. Its result replaces a weak write in one command."""
         core, plane = self._core, self._plane
-        remote = None
-        if wanted.from_newest:
-            await self._gather(key, wanted)
-        elif not core.is_home(key):
+        if wanted.start_from == "newest":
+            await self._forward.gather(core, key, wanted.until, wanted.after)
+            core.refuse_crdt(key, "a strong update")
+            remote = None
+        else:
             remote = await self._ask_owner(key, wanted)
         ignored, result = None, b""
 
         def change(value: bytes | None) -> bytes:
             nonlocal ignored, result
-            ignored = self._newer(key, remote)
-            if ignored is not None and wanted.from_newest:
-                self._refuse_siblings(key, ignored, "updated")
-                value, ignored = ignored.value, None
+            newer = adoption.newer_write(core, key, remote)
+            if wanted.start_from == "strong":
+                ignored = newer if newer and (newer.conflict or newer.value != value) else None
+            elif newer is not None:
+                self._refuse_siblings(key, newer, "updated")
+                value = newer.value
             result = function(value)
             return result
 
@@ -71,19 +69,26 @@ class StrongWrites:
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
         )
-        self._report(key, ignored, result, write)
+        if ignored is not None and ignored.stamp <= write.stamp:  # a repeated request hides nothing
+            written = StrongRecord(write.stamp, result, write.version)
+            plane.shadowed.report_ignored(core.name, key, ignored, written)
         return write
 
     async def cas(
         self, key: str, value: bytes | None, version: int, wanted: UpdateRequest
     ) -> StrongWrite:
-        """Write if the strong record has this version. Raises `Refused`."""
+        """Adopt a newer weak write, and then write if the key has this version.
+
+        Raises `Refused`.
+        """
         core, plane = self._core, self._plane
-        remote = None if core.is_home(key) else await self._ask_owner(key, wanted)
-        ignored = self._newer(key, remote)
+        remote = await self._ask_owner(key, wanted)
+        if newer := adoption.newer_write(core, key, remote):
+            self._refuse_siblings(key, newer, "compared")
+            await adoption.adopt(core, key, newer, wanted.until)
         floor, left_s = self._floor(key, wanted, remote), plane.left(wanted.until)
         version = await plane.strong.expected_version(core.name, key, version, left_s)
-        write = await plane.strong.put(
+        return await plane.strong.put(
             core.name,
             key,
             value,
@@ -92,8 +97,6 @@ class StrongWrites:
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
         )
-        self._report(key, ignored, value, write)
-        return write
 
     async def promote(self, key: str, wanted: UpdateRequest) -> StrongWrite:
         """Write what a local read shows, unless the group has something newer."""
@@ -130,47 +133,21 @@ class StrongWrites:
     def _floor(self, key: str, wanted: UpdateRequest, view: View | None) -> int:
         """A strong write is later than all that this host and the session have seen of the key."""
         state = self._plane.replica.read(self._core.name, key)
-        return max(wanted.after.stamp, 0 if state is None else state.stamp, (view or NOTHING).stamp)
+        forwarded = self._plane.forwarded.last(self._core.name, key)
+        return max(wanted.after.stamp, *(seen.stamp for seen in (state, view, forwarded) if seen))
 
     async def _ask_owner(self, key: str, wanted: UpdateRequest) -> View | None:
-        """Return the nearest owner's view, or None: a strong write needs only a majority.
-
-        Raises `WrongType` if the key is a CRDT there."""
-        core, plane = self._core, self._plane
-        wait_s = min(CHECK_S, plane.left(wanted.until) * CHECK_RATIO)
-        for peer in plane.nearest(core.homes(key))[:1]:
-            with suppress(Unavailable):
-                view, _ = await self._forward.read(core, peer, key, "local", NO_PAST, wait_s)
-                if view.type != REGISTER and view.exists and core.record(key).value is None:
-                    raise WrongType(
-                        f"{core.what(key)} is a {view.type}: strong writes are for plain values; "
-                        "use its typed handle"
-                    )
-                return view
-        return None
-
-    async def _gather(self, key: str, wanted: UpdateRequest) -> None:
-        """Merge the key's state from all reachable owners. Raises `Unavailable` or `WrongType`."""
-        await self._forward.gather(self._core, key, wanted.until, wanted.after)
-        self._core.refuse_crdt(key, "a strong update")
-
-    def _newer(self, key: str, remote: View | None) -> View | None:
-        """Return the write of another level that is newer than the strong record, if any."""
+        """Return an owner's view, or None on an owner. Raises `WrongType` for a CRDT."""
         core = self._core
-        if remote is None and core.plane.replica.read(core.name, key) is None:
+        if core.is_home(key):
             return None
-        view, record = remote or core.view(key), core.record(key)
-        if view.version is None or view.version.actor == GROUP or view.type != REGISTER:
-            return None
-        differs = view.value != record.value or bool(view.conflict)
-        return view if differs and view.stamp > record.stamp else None
-
-    def _report(
-        self, key: str, ignored: View | None, value: bytes | None, write: StrongWrite
-    ) -> None:
-        if ignored is not None and ignored.stamp <= write.stamp:  # a repeated request hides nothing
-            written = StrongRecord(write.stamp, value, write.version)
-            self._plane.shadowed.report_ignored(self._core.name, key, ignored, written)
+        view = await adoption.ask_owner(core, self._forward, key, wanted.until)
+        if view.type != REGISTER and view.exists and core.record(key).value is None:
+            raise WrongType(
+                f"{core.what(key)} is a {view.type}: strong writes are for plain values; use its "
+                "typed handle"
+            )
+        return view
 
     def _refuse_siblings(self, key: str, view: View, done: str) -> None:
         if view.conflict:

@@ -268,7 +268,8 @@ async def list_keys(call: Call, request: ListKeys) -> dict[str, Any]:
 
 class GetKey(OneKey):
     level: Annotated[
-        Literal["linearizable", "session", "local"] | None, "Defaults to the store's read level"
+        Literal["latest", "linearizable", "session", "local"] | None,
+        "Defaults to the store's read level",
     ] = None
     staleness_ms: Annotated[Positive | None, "Maximum staleness of the value, in milliseconds"] = (
         None

@@ -11,6 +11,7 @@ from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.visible_state import REGISTER
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded
+from quorate.hosts.agents.state.internal_api import has_strong_value
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -260,10 +261,9 @@ class StateCopies:
         try:
             if (await state.get_entry(key, level="local")).type != REGISTER:
                 return ""
-            is_strong = (await state.get_entry(key, level="linearizable")).exists
         except Corrupt:
             return "strong"
-        return "strong" if is_strong else "eventual"
+        return "strong" if has_strong_value(state, key) else "eventual"
 
     def statistics(self) -> dict[str, int]:
         return {f"backups_{name}_total": count for name, count in self._counts.items()}

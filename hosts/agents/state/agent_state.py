@@ -11,7 +11,7 @@ from quorate.consistency.events.log import EventLog
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among
-from quorate.consistency.store.levels import PlainLevel, StartFrom, starts_from_newest
+from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.writes import applied
@@ -37,7 +37,7 @@ from quorate.hosts.agents.state.options import (
     read_level,
 )
 from quorate.hosts.agents.state.progress import Progress
-from quorate.hosts.agents.state.reads import StateListing, StateReads, decoded
+from quorate.hosts.agents.state.reads import StateListing, StateReads, decoded, version_for_cas
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.turn import current_turn
@@ -48,9 +48,10 @@ SETTLE_S: Final = 5.0
 class AgentState(PublicApi, TypedKeys):
     """The private key-value store of an agent, available as `self.state`.
 
-    Writes belong to the current turn, and are committed atomically when it ends. A turn reads its
-    own writes. Writing outside a turn, or in a `@shared` method, raises `UsageError`. Keys are
-    strings, and values are the plain values that `docs/reference/values.md` describes.
+    Writes belong to the current turn, and are committed atomically when it ends. A read returns the
+    newest write, whatever its level. Writing outside a turn, or in a `@shared` method, raises
+    `UsageError`. Keys are strings, and values are the plain values that `docs/reference/values.md`
+    describes.
 
     A write without `consistency=` uses the level from the caller's `options(consistency=)`, or else
     the class's `consistency`.
@@ -167,7 +168,7 @@ class AgentState(PublicApi, TypedKeys):
         fn: Callable[[Any], Any],
         *,
         default: Any = None,
-        start_from: StartFrom = "strong",
+        start_from: StartFrom | None = None,
         **options: Unpack[WriteOptions],
     ) -> TurnReceipt:
         """Read a key, apply a function, and write the result. No other writer can interleave.
@@ -176,8 +177,8 @@ class AgentState(PublicApi, TypedKeys):
             key: The key.
             fn: A plain (not async) function from the old value to the new value.
             default: The old value to use if the key does not exist.
-            start_from: What a strong update reads: the last `"strong"` write, or the `"newest"`
-                write of any level.
+            start_from: By default, and with `"newest"`, `fn` gets the newest write of any level.
+                With `"strong"`, a strong update ignores the writes that are not strong.
             **options: `consistency`, `wait_for`, `durable`, `session` and `timeout`. See
                 `WriteOptions`.
 
@@ -199,8 +200,8 @@ class AgentState(PublicApi, TypedKeys):
         until = self._plane.until(options.get("timeout"))
         await self._reads.bring(full, until)
         self._reads.refuse_crdt(full)
-        strong_only = not starts_from_newest(start_from) and requested.level == "strong"
-        level = "linearizable" if strong_only else "local"
+        strong_only = check_start_from(start_from) == "strong" and requested.level == "strong"
+        level = "linearizable" if strong_only else read_level({}, requested.level, key, crdt=False)
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
         data = codec.encode_value(applied(fn, decoded(view, default, what), what))
@@ -216,8 +217,8 @@ class AgentState(PublicApi, TypedKeys):
         Args:
             key: The key.
             value: The new value.
-            version: The `version.seq` from a linearizable `get_entry`, or 0 if the key must not
-                exist.
+            version: The `version.seq` from `get_entry`, or 0 if the key must not exist. A write of
+                any level changes it.
 
         Returns:
             The receipt of the whole turn, which is filled in when the turn commits.
@@ -240,12 +241,12 @@ class AgentState(PublicApi, TypedKeys):
         until = self._plane.until(None)
         await self._reads.bring(full, until)
         self._reads.refuse_crdt(full)
-        view = await self._reads.view(full, "linearizable", buffer, None, until)
-        present = view.version.seq if view.version is not None and view.exists else 0
+        view = await self._reads.view(full, "latest", buffer, None, until)
+        current = version_for_cas(view)
+        present = current.seq if current is not None and view.exists else 0
         if version != present:
             mismatch = f"{self._keys.what(full)} has version {present}, not {version}"
             raise CompareFailed(f"{mismatch}; nothing was written", present)
-        self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put_any_size(full, data, WriteSpec("strong"))
 
     async def operate(
@@ -357,7 +358,7 @@ class AgentState(PublicApi, TypedKeys):
             key,
             view.exists,
             decoded(view, None, self._keys.what(full)),
-            view.version,
+            version_for_cas(view),
             view.type,
             str(level),
             self._holder.degraded,

@@ -28,12 +28,13 @@ from quorate.consistency.events.log_storage import EventReceipt
 from quorate.consistency.events.reader import EventIdIndex
 from quorate.consistency.events.store_adapter import BaseLogStorage
 from quorate.consistency.events.strong import NewEvent
+from quorate.consistency.store.levels import ReadLevel
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, base36
-from quorate.hosts.agents.state.options import WriteSpec, parse_write
+from quorate.hosts.agents.state.options import WriteSpec, parse_write, read_level
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateReads
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
@@ -83,6 +84,8 @@ class AgentLogStorage(BaseLogStorage):
         self._resolver = resolver
         self._reads = reads
         self.turns = turns
+        self.read_level: ReadLevel = "local"
+        """Each level returns the newest write, but `latest` spares a strong log the messages."""
 
     def is_whole(self) -> bool:
         return self._progress.is_home
@@ -105,7 +108,7 @@ class AgentLogStorage(BaseLogStorage):
 
     async def _view(self, key: str, timeout: float | None) -> View:
         until = self._plane.until(timeout)
-        return await self._reads.view(key, "local", self.turns.mine(), None, until)
+        return await self._reads.view(key, self.read_level, self.turns.mine(), None, until)
 
     def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         raise UsageError("an agent's log can be written only in its turns")
@@ -179,7 +182,9 @@ class ActivationStrand:
         if not self._is_announced:
             await self._tell(options.get("timeout"))
         number = self._next()
-        self._last_stamp = self._storage.stamp(self._last_stamp)
+        # The last strong event may come from a former host whose clock was ahead.
+        _, strong_stamp = self._storage.peek(self._keys.head) or (0, 0)
+        self._last_stamp = self._storage.stamp(max(self._last_stamp, strong_stamp))
         made = event._replace(strand=self.name, number=number, stamp=self._last_stamp)
         if made.event_id is not None:
             place = codec.encode_value([made.strand, made.number])
@@ -313,11 +318,13 @@ class AgentLogs:
             keys = Keys(name, progress.keys.prefix)
             parts = LogParts(storage, name)
             parts.keys = keys
+            parts.strong_read_level = "latest"
             parts.strong = cast(Any, StrongRecords(progress, storage, keys))
             parts.copies = EventIdIndex(storage, keys, parts.strong)
             parts.own = cast(Any, ActivationStrand(progress, storage, keys, parts.copies))
             found = self._parts[name] = (parts, storage)
         parts, storage = found
+        storage.read_level = read_level({}, consistency, name, crdt=False)
         return EventLog(
             storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
         )

@@ -1,4 +1,4 @@
-"""Lets quorate's own agents measure their state, and delete old events of a strong log."""
+"""Gives quorate's own code the parts of an agent's state that are not public."""
 
 # pyright: reportPrivateUsage=false
 from __future__ import annotations
@@ -21,6 +21,11 @@ async def size_after_turn(state: AgentState) -> int:
     except LimitExceeded:
         return max(state.used_bytes, state._progress.usage.bytes_max)
     return used.local + used.strong
+
+
+def has_strong_value(state: AgentState, key: str) -> bool:
+    """Return whether the group stores a value for the key, even one that a weak write hides."""
+    return state._progress.core.record(state._keys.full(key)).value is not None
 
 
 def delete_events(state: AgentState, log: str, numbers: Iterable[int]) -> None:

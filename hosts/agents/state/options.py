@@ -39,9 +39,8 @@ class ReadOptions(TypedDict, total=False):
     """The options of a read of an agent's state."""
 
     level: ReadLevel | None
-    """`linearizable`, `session`, `local` or `bounded(ms=, versions=)`. Defaults to the level that
-    matches the class's `consistency`. The agent's host has all its writes, so every level except
-    `linearizable` gives the same result.
+    """Rarely needed: the default and every other level of a store return the agent's newest
+    write. Only `linearizable` differs, because it ignores the writes that are not strong.
     """
     session: Session | None
     timeout: float | None
@@ -98,5 +97,5 @@ def read_level(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) -
         check_session(options.get("session"), what)
         level = options.get("level")
     if level is None:
-        return "linearizable" if own == "strong" and not crdt else "local"
+        return "latest" if own == "strong" and not crdt else "local"
     return levels.check_read_level(level, crdt=crdt, what=what)

@@ -8,7 +8,8 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from quorate.consistency.replica.states import GROUP, CrdtState
-from quorate.consistency.store.levels import ReadLevel
+from quorate.consistency.store.adoption import is_weak, newer_write
+from quorate.consistency.store.levels import STRONG_READ_LEVELS, ReadLevel
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Version
@@ -20,6 +21,7 @@ from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.markers import NO_TURN
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.turn import current_turn
@@ -31,8 +33,12 @@ from quorate.hosts.user_code.value_validation import loaded
 # Invariants: the agent is the only writer. While the activation holds its binding, this host's copy
 # of the Raft group therefore has all its strong writes, and an owner of its keys has all its local
 # writes. Without the binding, a strong read asks the group. On a host that is not an owner, a read
-# asks an owner that has everything the agent wrote and saw. An unresolved commit is resolved first.
+# asks an owner that has everything the agent wrote and saw, unless it is a strong read of a key
+# that is known to have no weak write. An unresolved commit is resolved first.
 
+WEAK_VERSION_MIN: Final = 1 << 52
+STRONG_KEYS_MAX: Final = 4096
+"""How many keys without a weak write an activation remembers."""
 out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 """Error -> the agent whose state was unreachable. Such an error is not the method's fault."""
 
@@ -40,7 +46,7 @@ out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 class StateReads:
     """The reads of one activation. `until`: the deadline in monotonic seconds."""
 
-    __slots__ = ("_core", "_plane", "_progress", "_reads", "_resolver")
+    __slots__ = ("_core", "_plane", "_progress", "_reads", "_resolver", "_saw_weak", "_strong_keys")
 
     def __init__(self, progress: Progress, resolver: CommitResolver, reads: Reads) -> None:
         self._progress = progress
@@ -48,6 +54,15 @@ class StateReads:
         self._reads = reads
         self._core = progress.core
         self._plane = progress.plane
+        self._saw_weak = False
+        """Whether an owner has shown a weak write. It may be a late write of a former host."""
+        self._strong_keys: set[str] = set()
+        """The keys for which an owner has shown no weak write."""
+
+    @property
+    def has_weak_writes(self) -> bool:
+        """Whether the agent is known to have made a write that is not strong, on any host."""
+        return self._saw_weak or self._progress.mark != NO_TURN
 
     async def view(
         self,
@@ -61,13 +76,17 @@ class StateReads:
         if (turn := current_turn.get()) and turn.held_by:
             await turn.held_by.ended.wait()
         progress = self._progress
+        holder = progress.holder
         try:
-            if progress.in_doubt and not progress.holder.degraded:
+            if progress.in_doubt and not holder.degraded:
                 await self._resolver.settle(until)
+            if level in STRONG_READ_LEVELS and not (holder.holds or holder.degraded):
+                self._core.refuse_without_majority(key)
+                await self._plane.strong.read(self._core.name, key, self._plane.left(until))
             if level == "linearizable":
-                found = await self._strong(key, buffer, until)
+                found = self._strong(key, buffer)
             else:
-                found = await self._newest(key, buffer, until)
+                found = await self._newest(key, level, buffer, until)
             if found.value is not None and is_reference(found.value):
                 found = with_large_value(self._plane.group.machine, found)
             if session is not None:
@@ -77,21 +96,24 @@ class StateReads:
             raise
         return found
 
-    async def _strong(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
-        core, plane = self._core, self._plane
-        holder = self._progress.holder
-        if holder.holds or holder.degraded:
-            record = core.record(key)
-        else:
-            core.refuse_without_majority(key)
-            record = await plane.strong.read(core.name, key, plane.left(until))
-        while buffer is not None:
-            if key in buffer.strong:
-                return written(buffer.strong[key], self._next_version(key))
+    def _strong(self, key: str, buffer: TurnBuffer | None) -> View:
+        """Return the last strong write, and warn if this host has a newer value."""
+        core = self._core
+        view = strong_view(core.record(key))
+        is_written, newest = (False, None) if buffer is None else buffer.shown(key)
+        while buffer is not None and key not in buffer.strong:
             buffer = buffer.earlier
-        return strong_view(record)
+        if buffer is not None:
+            view = written(buffer.strong[key], self._next_version(key))
+        if not is_written:
+            newest = (newer_write(core, key, None) or view).value
+        if newest != view.value:
+            self._plane.shadowed.warn_of_read(core.name, self._progress.keys.what(key))
+        return view
 
-    async def _newest(self, key: str, buffer: TurnBuffer | None, until: float) -> View:
+    async def _newest(
+        self, key: str, level: ReadLevel, buffer: TurnBuffer | None, until: float
+    ) -> View:
         progress, core = self._progress, self._core
         if buffer is not None:
             found, value = buffer.shown(key)
@@ -106,7 +128,22 @@ class StateReads:
         if progress.is_home or progress.holder.degraded:
             core.refuse_orphaned(key)
             return core.view(key)
-        return await self._elsewhere(key, until)
+        if level == "latest" and self._is_only_strong(key):
+            return strong_view(core.record(key))
+        view = await self._elsewhere(key, until)
+        if view.version is not None and view.version.actor != GROUP:
+            self._saw_weak = True
+            self._strong_keys.discard(key)
+        elif level == "latest" and len(self._strong_keys) < STRONG_KEYS_MAX:
+            self._strong_keys.add(key)
+        return view
+
+    def _is_only_strong(self, key: str) -> bool:
+        """Return whether the strong record is certain to be the key's newest write."""
+        if not self.has_weak_writes:
+            return True
+        # This host keeps every weak write of the activation.
+        return key in self._strong_keys and not self._plane.replica.read(self._core.name, key)
 
     def _next_version(self, key: str) -> int:
         return self._plane.strong.last_version(self._core.name, key) + 1
@@ -201,6 +238,17 @@ def written(value: bytes | None, version: int) -> View:
     """Return the view of a value that the current turn wrote."""
     siblings = () if value is None else (value,)
     return View(REGISTER, value is not None, value, Version(GROUP, version, 0), siblings, "", {}, 0)
+
+
+def version_for_cas(view: View) -> Version | None:
+    """Return the view's version, with a `seq` that no other write of the key has.
+
+    A weak write's own sequence number may equal a strong version, or one from another host. Its
+    stamp is used instead, reduced to a range that strong versions never reach and JSON keeps exact.
+    """
+    if view.version is None or not is_weak(view):
+        return view.version
+    return view.version._replace(seq=WEAK_VERSION_MIN + view.version.stamp % WEAK_VERSION_MIN)
 
 
 def with_large_value(machine: Machine, view: View) -> View:

@@ -1,0 +1,102 @@
+"""Finds a weak write that is newer than its key's strong record, and makes it strong.
+
+Invariant: adoption changes no key's value. It is a compare-and-set that keeps the weak write's
+stamp, so it never replaces a strong write that it has not seen, and never hides a later weak write.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from quorate.consistency.replica.states import GROUP
+from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.owner_choice import first_answer
+from quorate.consistency.store.rpc import NO_PAST, StoreRpc
+from quorate.consistency.store.visible_state import NOTHING, REGISTER, View
+from quorate.core.errors import CompareFailed, Unavailable
+
+OWNER_WAIT_S: Final = 0.5
+OWNER_WAIT_RATIO: Final = 0.25
+"""A strong call waits for an owner no longer than `OWNER_WAIT_S`, or this share of its timeout."""
+
+
+def may_be_weak_elsewhere(core: Keyspace, key: str) -> bool:
+    """Return whether this host does not own the key, and the key may have a weak write."""
+    if core.is_home(key):
+        return False
+    plane = core.plane
+    if plane.forwarded.last(core.name, key).owner or plane.replica.read(core.name, key):
+        return True
+    announcements = plane.replica.announcements
+    return any(announcements.may_have_keys(owner, core.name) for owner in core.homes(key))
+
+
+async def ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float) -> View:
+    """Return the newest view of a key that this host does not own.
+
+    The result is `NOTHING` if no owner answers in time, because a strong call needs only a
+    majority. This host's copy counts only while it has an update that an owner may lack. Any other
+    copy may be older than a delete whose tombstone has been collected.
+    """
+    plane = core.plane
+    own = core.view(key) if core.after_own_update(key, NO_PAST).vector else NOTHING
+    limit = plane.clock.monotonic() + min(OWNER_WAIT_S, plane.left(until) * OWNER_WAIT_RATIO)
+    with suppress(Unavailable):
+        view, index = await first_answer(
+            plane,
+            core.reachable_owners(key),
+            lambda owner: rpc.read(core, owner, key, "local", NO_PAST, plane.left(limit)),
+        )
+        if not is_weak(view) and view.stamp > core.floor(key):
+            # That strong write may be the adoption of a weak write which the caller must see.
+            await plane.notification.until(lambda: plane.strong.applied_index >= index, limit)
+        if view.stamp >= own.stamp:
+            return view
+    return own
+
+
+def is_weak(view: View) -> bool:
+    """Return whether a view shows a plain value, or a delete, that is not strong."""
+    return view.type == REGISTER and view.version is not None and view.version.actor != GROUP
+
+
+def newer_write(core: Keyspace, key: str, remote: View | None) -> View | None:
+    """Return the weak write that supersedes this host's strong record of the key, if any.
+
+    `remote` is the result of `ask_owner`, or None to use this host's replica.
+    """
+    if remote is None and core.plane.replica.read(core.name, key) is None:
+        return None
+    view = remote or core.view(key)
+    record = core.record(key)
+    is_change = view.exists or record.value is not None
+    return view if is_weak(view) and view.stamp > record.stamp and is_change else None
+
+
+async def adopt(core: Keyspace, key: str, write: View, until: float) -> None:
+    """Return once this host's strong record is at least as new as `write`.
+
+    Raises:
+        QuorateError: The group did not store the write, for example `StorageFull` or `Timeout`.
+    """
+    plane = core.plane
+    # Concurrent readers of one key would otherwise each send its value to the group.
+    await plane.notification.until(
+        lambda: key not in core.adopting or core.floor(key) >= write.stamp, until
+    )
+    core.adopting.add(key)
+    try:
+        while (record := core.record(key)).stamp < write.stamp:
+            with suppress(CompareFailed):
+                await plane.strong.put(
+                    core.name,
+                    key,
+                    write.value,
+                    stamp=write.stamp,
+                    version=record.version,
+                    timeout_s=plane.left(until),
+                )
+    finally:
+        core.adopting.discard(key)
+        plane.notification.notify()

@@ -1,0 +1,105 @@
+"""The reads that ask the Raft group: `latest` sees every level, and `linearizable` only strong."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from quorate.consistency.store import adoption
+from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.rpc import StoreRpc
+from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, strong_view
+from quorate.consistency.strong_plane import StrongRecord
+from quorate.core.errors import QuorateError, UsageError
+
+ADOPTION_RATIO: Final = 0.5
+"""The share of its remaining time that a read waits for an adoption."""
+
+
+class StrongReads:
+    """The strong reads of one store on one host. `until`: the deadline in monotonic seconds."""
+
+    def __init__(self, core: Keyspace, forward: StoreRpc) -> None:
+        self._core = core
+        self._forward = forward
+        self._plane = core.plane
+        self._is_checking = False
+        """Whether an owner is being asked for a value that a linearizable read has hidden."""
+
+    async def linearizable(self, key: str, until: float) -> View:
+        """Read the last strong write, and warn if the key has a newer value."""
+        core, plane = self._core, self._plane
+        self._check(key, "linearizable")
+        record = await self._record(key, until)
+        if core.name not in plane.shadowed.warned_reads:
+            if core.is_home(key):
+                self._warn_if_hidden(key, None)
+            elif not self._is_checking and adoption.may_be_weak_elsewhere(core, key):
+                self._is_checking = True
+                plane.spawn(self._check_owner(key), "look for a hidden value")
+        return strong_view(record)
+
+    async def latest(self, key: str, until: float, *, needs_version: bool) -> View:
+        """Read the newest write of any level, and adopt it if it is weak.
+
+        With `needs_version`, the result has a version that `cas` accepts.
+        """
+        core = self._core
+        self._check(key, "latest")
+        if adoption.may_be_weak_elsewhere(core, key):
+            record, remote = await asyncio.gather(self._record(key, until), self._ask(key, until))
+        else:
+            record = await self._record(key, until)
+            # An owner may have announced the store's first weak write meanwhile.
+            remote = None if core.is_home(key) else await self._ask(key, until)
+        if remote is not None:
+            record = core.record(key)  # the owner may have been ahead of the first look
+            if remote.type != REGISTER and remote.exists and record.value is None:
+                raise self._crdt_error(key, remote.type, "latest")
+        newer = adoption.newer_write(core, key, remote)
+        if newer is None:
+            return strong_view(record)
+        # An adopted value would hide the concurrent values that siblings and merges must keep.
+        if not newer.conflict and (needs_version or core.definition.resolver == "lww"):
+            with suppress(QuorateError):
+                limit = until - self._plane.left(until) * (1 - ADOPTION_RATIO)
+                await adoption.adopt(core, key, newer, limit)
+                return strong_view(core.record(key))
+        # `cas` refuses this version. The writer's sequence number could match by chance.
+        assert newer.version is not None
+        return newer._replace(version=newer.version._replace(seq=record.version))
+
+    def _check(self, key: str, level: str) -> None:
+        if (state := self._core.crdt(key)) is not None:
+            raise self._crdt_error(key, state.kind, level)
+        self._core.refuse_without_majority(key)
+
+    def _crdt_error(self, key: str, kind: str, level: str) -> UsageError:
+        return UsageError(
+            f"{self._core.what(key)} is a {kind}, which has no {level} read; use local, session "
+            "or bounded(ms=)"
+        )
+
+    async def _record(self, key: str, until: float) -> StrongRecord:
+        plane = self._plane
+        started = plane.clock.monotonic()
+        record = await plane.strong.read(self._core.name, key, plane.left(until))
+        plane.strong_fresh_at = max(plane.strong_fresh_at, started)
+        return record
+
+    async def _ask(self, key: str, until: float) -> View:
+        if not adoption.may_be_weak_elsewhere(self._core, key):
+            return NOTHING
+        return await adoption.ask_owner(self._core, self._forward, key, until)
+
+    async def _check_owner(self, key: str) -> None:
+        with suppress(QuorateError):
+            self._warn_if_hidden(key, await self._ask(key, self._plane.until(None)))
+        self._is_checking = False
+
+    def _warn_if_hidden(self, key: str, remote: View | None) -> None:
+        core = self._core
+        newer = adoption.newer_write(core, key, remote)
+        if newer is not None and newer.value != core.record(key).value:
+            self._plane.shadowed.warn_of_read(core.name, core.what(key))
