@@ -13,7 +13,7 @@ ReadLevelName = Literal["latest", "linearizable", "session", "local"]
 OnPartition = Literal["pause", "continue", "degraded"]
 
 UPDATE_LEVELS: Final = ("strong", "session", "eventual", "crdt")
-READ_LEVELS: Final = ("latest", "linearizable", "session", "local")
+READ_LEVELS: Final = ("linearizable", "latest", "session", "local")
 STRONG_READ_LEVELS: Final = ("latest", "linearizable")
 """The read levels that ask the Raft group."""
 ON_PARTITION: Final = ("pause", "continue", "degraded")

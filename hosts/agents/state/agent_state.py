@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, Unpack, overload
 
 from quorate.consistency.cache.cache import Cache
@@ -401,7 +402,8 @@ class AgentState(PublicApi, TypedKeys):
             UsageError: An argument is invalid.
             Unavailable: The keys could not be read in time.
         """
-        keys, until = self._listing.keys, self._plane.until
+        keys = partial(self._listing.keys, is_strong=self._level() == "strong")
+        until = self._plane.until
         return paged(lambda at: keys(prefix, at, limit, self._mine(), until(timeout)), after, limit)
 
     # --- layers, logs, caches ---------------------------------------------------------------------

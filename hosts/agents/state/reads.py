@@ -285,9 +285,16 @@ class StateListing:
         self._reads = reads
 
     async def keys(
-        self, prefix: str, after: str, limit: int, buffer: TurnBuffer | None, until: float
+        self,
+        prefix: str,
+        after: str,
+        limit: int,
+        buffer: TurnBuffer | None,
+        until: float,
+        *,
+        is_strong: bool,
     ) -> list[str]:
-        """See `AgentState.keys`. Raises `UsageError`."""
+        """See `AgentState.keys`. `is_strong`: whether the turn's level is. Raises `UsageError`."""
         if type(limit) is not int or not 1 <= limit <= KEYS_LIMIT_MAX_KEYS:
             raise UsageError(f"limit must be 1 to {KEYS_LIMIT_MAX_KEYS}, not {limit!r}")
         if (turn := current_turn.get()) and turn.held_by:
@@ -299,7 +306,7 @@ class StateListing:
         low = keys.prefix + after if after else ""
         while True:
             asked = min(KEYS_LIMIT_MAX_KEYS, limit + len(gone) + MORE_KEYS)
-            page = await self._page(keys.prefix + prefix, low, asked, until)
+            page = await self._page(keys.prefix + prefix, low, asked, until, is_strong)
             found.update(
                 keys.own(key) for key in page if key not in gone and not keys.is_hidden(key)
             )
@@ -308,8 +315,11 @@ class StateListing:
                 return heapq.nsmallest(limit, found)
             low = page[-1]
 
-    async def _page(self, prefix: str, after: str, limit: int, until: float) -> list[str]:
-        if self._progress.is_home or self._progress.holder.degraded:
+    async def _page(
+        self, prefix: str, after: str, limit: int, until: float, is_strong: bool
+    ) -> list[str]:
+        is_only_strong = is_strong and not self._reads.has_weak_writes
+        if self._progress.is_home or self._progress.holder.degraded or is_only_strong:
             self._progress.core.refuse_orphaned(prefix)
             return self._listing.here(prefix, after, limit)
         progress = self._progress

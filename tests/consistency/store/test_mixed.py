@@ -111,25 +111,24 @@ async def strong_update_over_eventual_value(size, replicas):
     async with running(size, replicas=replicas) as (cluster, stores):
         store, other = stores["a"], stores[max(stores)]
         keys = [key_owned(cluster, not_by="a" * (size > replicas), prefix=p) for p in "uvwxy"]
-        updated, swapped, deleted, newest, overwritten = keys
+        updated, adopted, deleted, newest, overwritten = keys
         await store.put(deleted, 7, **STRONG)
         for key in keys:
             await store.put(key, 10, wait_for=min(size, replicas))
         await store.delete(deleted, wait_for=min(size, replicas))
         for _ in range(2):
-            await store.update(updated, add_one, default=0, **STRONG)
-        await store.cas(swapped, 3, version=0)
-        await store.update(deleted, add_one, default=0, **STRONG)
+            await store.update(updated, add_one, default=0, start_from="strong", **STRONG)
+        await store.update(adopted, add_one, default=0, **STRONG)
+        await store.update(deleted, add_one, default=0, start_from="strong", **STRONG)
         await store.put(overwritten, 4, **STRONG)
         await other.put(newest, 20)
         await asyncio.gather(
             *(one.update(newest, add_one, start_from="newest", **STRONG) for one in stores.values())
         )
         values = [await store.get(key, level="linearizable") for key in keys]
-        assert values == [2, 3, 8, 20 + size, 4]
+        assert values == [2, 11, 8, 20 + size, 4]
         assert [(one.key, one.reason, one.winner, one.losers) for one in await feed(store)] == [
             (updated, "hidden", 1, [10]),
-            (swapped, "hidden", 3, [10]),
             (deleted, "hidden", 8, [None]),
         ]
         with pytest.raises(UsageError, match="start_from"):

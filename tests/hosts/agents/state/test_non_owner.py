@@ -44,7 +44,7 @@ class Keeper(quorate.Agent):
         await state.g_counter("kept").increment(1)
         await state.delete("set")
         await state.delete("plain")
-        with suppress(quorate.WrongType):
+        with suppress(quorate.WrongType, quorate.CompareFailed):
             await state.cas("compared", 1, version=0)
         return {
             "read": [event.value for event in await state.events("read").read()],

@@ -1,0 +1,248 @@
+"""Strong operations of a store adopt newer weak writes, and cost no more where there are none."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from quorate import CompareFailed, Siblings, StorageFull, UsageError, semantic_merge
+from quorate.consistency.replica.announcements import Announcements
+from quorate.consistency.strong_plane import StrongPlane
+from tests.consistency.store.sides import isolate, key_owned, pass_time, rejoin, running
+from tests.scenarios import run_scenario
+
+EVENTUAL = {"consistency": "eventual"}
+HIDDEN = "level='linearizable' sees only strong writes"
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+def strong_writes(host):
+    return host.stores.request_handler.plane.strong.statistics()["writes_total"]
+
+
+def owner_reads(host):
+    return host.stores.request_handler.forward.statistics()["store.read_total"]
+
+
+def owners(cluster, key):
+    return cluster.hosts["a"].stores.replica.owners("s", key)
+
+
+@pytest.mark.parametrize("size", [1, 3, 5])
+async def test_a_burst_of_reads_adopts_a_write_once_and_keeps_its_timestamp(size):
+    async with running(size, consistency="strong") as (cluster, stores):
+        key = key_owned(cluster, not_by="a" * (size > 3))
+        receipt = await stores["a"].put(key, "weak", **EVENTUAL)
+        entries = await asyncio.gather(*(stores["a"].get_entry(key) for _ in range(200)))
+        assert {(entry.value, entry.level, entry.version) for entry in entries} == {
+            ("weak", "latest", (0, 1, receipt.version.stamp))
+        }
+        assert strong_writes(cluster.hosts["a"]) == 1
+        assert await stores[max(stores)].get(key, level="linearizable") == "weak"
+
+
+async def adoption_races_with_a_later_write():
+    async with running(3, consistency="strong") as (cluster, stores):
+        await stores["a"].put("k", "first", wait_for=3, **EVENTUAL)
+        await isolate(cluster, "c")
+        await stores["c"].put("k", "second", **EVENTUAL)
+        await pass_time(1)
+        assert await stores["a"].get("k") == "first"
+        await rejoin(cluster)
+        assert [await store.get("k") for store in stores.values()] == ["second"] * 3
+
+
+def test_adoption_does_not_destroy_a_later_write():
+    run_scenario(adoption_races_with_a_later_write())
+
+
+def test_adoption_with_a_new_timestamp_is_caught(monkeypatch):
+    put = StrongPlane.put
+    monkeypatch.setattr(StrongPlane, "put", lambda *args, stamp=0, **more: put(*args, **more))
+    with pytest.raises(AssertionError):
+        run_scenario(adoption_races_with_a_later_write())
+
+
+@pytest.mark.parametrize("size", [3, 5])
+async def test_concurrent_updates_all_build_on_a_weak_write(size):
+    async with running(size, consistency="strong") as (_, stores):
+        await stores["a"].put("k", 100, wait_for=3, **EVENTUAL)
+        calls = [store.update("k", lambda count: count + 1) for store in stores.values()] + [
+            store.get("k") for store in stores.values()
+        ]
+        await asyncio.gather(*calls)
+        assert await stores["a"].get("k") == 100 + size
+
+
+@pytest.mark.parametrize("is_owner", [True, False])
+async def test_a_degraded_write_is_read_on_every_host_after_the_outage(is_owner):
+    async with running(5, consistency="strong", on_partition="degraded") as (cluster, stores):
+        key = key_owned(cluster, by="a") if is_owner else key_owned(cluster, not_by="a")
+        await stores["a"].put(key, 4)
+        await isolate(cluster, "a")
+        assert (await stores["a"].put(key, 5)).achieved == "eventual"
+        entry = await stores["a"].get_entry(key)
+        assert (entry.value, entry.degraded) == (5, True)
+        await rejoin(cluster)
+        assert [await store.get(key) for store in reversed(stores.values())] == [5] * 5
+
+
+@pytest.mark.parametrize("fault", ["full", "stalled"])
+async def test_a_read_that_cannot_adopt_still_answers(fault, monkeypatch):
+    async def refuse(*args, timeout_s, **options):
+        await pass_time(timeout_s if fault == "stalled" else 0)
+        raise StorageFull("no room")
+
+    async with running(3, consistency="strong") as (_, stores):
+        store = stores["a"]
+        await store.put("k", "strong")
+        await store.put("other", 0, **EVENTUAL)
+        await store.put("k", "weak", **EVENTUAL)
+        with monkeypatch.context() as patch:
+            patch.setattr(StrongPlane, "put", refuse)
+            started = now()
+            entry = await store.get_entry("k", timeout=2)
+            assert entry.value == "weak"
+            assert now() - started < 1.5
+        # The second weak write must not pass as version 2 of the key.
+        await store.put("k", "newer", **EVENTUAL)
+        with pytest.raises(CompareFailed):
+            await store.cas("k", "lost update", version=entry.version.seq)
+
+
+async def test_a_cas_with_a_linearizable_version_succeeds_at_the_second_attempt():
+    async with running(3) as (_, stores):
+        store = stores["a"]
+        await store.cas("k", 1, version=0)
+        await store.put("k", 2)
+        stale = await store.get_entry("k", level="linearizable")
+        with pytest.raises(CompareFailed):
+            await store.cas("k", stale.value + 1, version=stale.version.seq)
+        entry = await store.get_entry("k", level="linearizable")
+        await store.cas("k", entry.value + 1, version=entry.version.seq)
+        assert await store.get("k") == 3
+
+
+async def test_a_read_does_not_hide_a_concurrent_value_from_a_merge():
+    options = {"consistency": "strong", "merge": semantic_merge}
+    async with running(3, **options) as (cluster, stores):
+        await isolate(cluster, "c")
+        await stores["c"].put("k", {"c": 1}, **EVENTUAL)
+        await pass_time(0.1)
+        await stores["a"].put("k", {"a": 1}, **EVENTUAL)
+        assert await stores["a"].get("k") == {"a": 1}
+        await rejoin(cluster)
+        entry = await stores["b"].get_entry("k")
+        assert entry.value == {"a": 1, "c": 1}
+        await stores["b"].cas("k", {"b": 1}, version=entry.version.seq)
+        assert await stores["c"].get("k") == {"b": 1}
+
+
+async def test_siblings_are_never_discarded_by_a_strong_read_or_compare():
+    async with running(3, consistency="strong", resolver="siblings") as (cluster, stores):
+        await isolate(cluster, "c")
+        for name in "ac":
+            await stores[name].put("k", name, **EVENTUAL)
+        await rejoin(cluster)
+        store = stores["b"]
+        for call in (store.get("k"), store.update("k", str), store.cas("k", 1, version=0)):
+            with pytest.raises(Siblings):
+                await call
+        assert sorted(await store.siblings("k")) == ["a", "c"]
+        await store.put("k", "both")
+        assert await stores["a"].get("k") == "both"
+
+
+async def test_a_crdt_has_no_latest_read_on_any_host():
+    async with running(5, consistency="strong") as (_, stores):
+        await stores["a"].pn_counter("k").increment(wait_for=3)
+        for store in stores.values():
+            with pytest.raises(UsageError, match="no latest read"):
+                await store.get("k")
+            assert await store.pn_counter("k").value() == 1
+
+
+@pytest.mark.parametrize("size", [1, 5])
+async def test_a_linearizable_read_warns_once_when_it_hides_a_value(size, caplog):
+    async with running(size, consistency="strong") as (cluster, stores):
+        store = stores["a"]
+        key = key_owned(cluster, not_by="a" * (size > 3))
+
+        async def read():
+            value = await store.get(key, level="linearizable")
+            await pass_time(0.1)
+            return value
+
+        await store.put(key, "old", **EVENTUAL)
+        await store.put(key, "strong")
+        assert await read() == "strong"
+        await store.put(key, "strong", **EVENTUAL)
+        assert await read() == "strong"
+        assert HIDDEN not in caplog.text
+        await store.put(key, "weak", **EVENTUAL)
+        assert [await read(), await read()] == ["strong", "strong"]
+        assert caplog.text.count(HIDDEN) == 1
+
+
+def silence(cluster, reader, hosts):
+    """Drop the packets between `reader` and `hosts`, without either side noticing for a while."""
+    network = cluster.world.network
+    for link in network.of(reader):
+        if {link.source, link.target} & set(hosts):
+            network.block(link, 60)
+
+
+async def reads_of_a_strong_only_store():
+    async with running(5, consistency="strong") as (cluster, stores):
+        await cluster.hosts["b"].store("another").put("weak", 1)
+        key = key_owned(cluster, not_by="a")
+        await stores["a"].put(key, 1)
+        await cluster.stop_host(owners(cluster, key)[0])
+        await cluster.restart(owners(cluster, key)[0])
+        await pass_time(3)
+        before = owner_reads(cluster.hosts["a"])
+        assert [await stores["a"].get(key), await stores["a"].get("missing")] == [1, None]
+        assert owner_reads(cluster.hosts["a"]) == before
+
+
+def test_reads_of_a_store_with_only_strong_writes_ask_no_owner():
+    run_scenario(reads_of_a_strong_only_store())
+
+
+def test_asking_an_owner_for_every_read_is_caught(monkeypatch):
+    monkeypatch.setattr(Announcements, "may_have_keys", lambda *args: True)
+    with pytest.raises(AssertionError):
+        run_scenario(reads_of_a_strong_only_store())
+
+
+@pytest.mark.parametrize("after_restart", [False, True])
+async def test_a_host_learns_of_the_first_weak_write_of_a_store(after_restart):
+    async with running(5, consistency="strong") as (cluster, stores):
+        key = key_owned(cluster, by="b", not_by="a")
+        await stores["a"].put(key, "strong")
+        assert await stores["b"].get(key) == "strong"
+        await stores["b"].put(key, "weak", wait_for=3, **EVENTUAL)
+        if after_restart:
+            for name in stores:
+                await cluster.stop_host(name)
+                await cluster.restart(name)
+                await pass_time(2)
+        assert await cluster.hosts["a"].store("s").get(key, level="latest") == "weak"
+
+
+async def test_a_read_goes_ahead_without_silent_owners_after_half_a_second():
+    async with running(5, consistency="strong", replicas=1) as (cluster, stores):
+        leader = (await cluster.leader()).id
+        reader, owner = [name for name in stores if name != leader][:2]
+        key = key_owned(cluster, by=owner)
+        await stores[owner].put(key, "weak", **EVENTUAL)
+        await stores[owner].put(key, "strong")
+        silence(cluster, reader, [owner])
+        started = now()
+        assert await stores[reader].get(key) == "strong"
+        assert 0.4 < now() - started < 0.6
+        cluster.world.network.heal()
