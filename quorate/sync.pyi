@@ -748,7 +748,7 @@ class Store(Generic[V]):
         fn: Callable[[Any], V],
         *,
         default: Any = None,
-        start_from: StartFrom = "strong",
+        start_from: StartFrom | None = None,
         **options: Unpack[UpdateOptions],
     ) -> Receipt_: ...
     def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt_: ...

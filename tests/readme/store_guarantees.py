@@ -24,8 +24,7 @@ class Mixed(NamedTuple):
     """The result of mixing levels on one key."""
 
     when: str
-    strong_read: str
-    other_reads: str
+    result: str
     checked_by: tuple[str, ...]
 
 
@@ -34,7 +33,8 @@ LEVELS: tuple[Level, ...] = (
         "`strong`",
         "Committed by Raft on the disks of a majority, and applied",
         "Fails quickly with no effect, or raises `OutcomeUnknown`",
-        "`linearizable`: sees every strong write that any host acknowledged before the read began",
+        "`latest`, `linearizable`: every strong write that any host acknowledged before the read "
+        "began; `latest` also [sees weaker writes](#mixing-levels)",
         (
             "consistency/store/test_api.py::test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably",
             "consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",
@@ -90,75 +90,33 @@ LEVELS: tuple[Level, ...] = (
 
 MIXED: tuple[Mixed, ...] = (
     Mixed(
-        "A strong write, then an eventual write by a host that has seen it",
-        "The strong value",
-        "The eventual value, once it has arrived",
+        "Plain writes and deletes of any levels",
+        "The write with the latest timestamp, by hybrid logical clock; a strong write wins a tie",
         (
+            "combined/levels/test_store_model.py::test_a_strong_store_behaves_like_a_dict",
+            "combined/levels/test_adoption.py::test_adoption_does_not_destroy_a_later_write",
+            "combined/levels/test_adoption.py::test_a_degraded_write_is_read_on_every_host_after_the_outage",
             "consistency/store/test_api.py::test_mixed_levels_on_one_key",
             "consistency/store/test_visible_state.py::test_the_newer_plane_is_shown_and_strong_wins_ties",
-        ),
-    ),
-    Mixed(
-        "An eventual write, then a strong write by a host that has seen it",
-        "The strong value",
-        "The strong value, which gets a later timestamp",
-        ("consistency/store/test_api.py::test_mixed_levels_on_one_key",),
-    ),
-    Mixed(
-        "Concurrent strong and eventual writes",
-        "The strong value",
-        "The later value by hybrid logical clock; the strong value wins a tie",
-        (
-            "consistency/store/test_visible_state.py::test_the_newer_plane_is_shown_and_strong_wins_ties",
-        ),
-    ),
-    Mixed(
-        "An eventual write, then a strong `update` or `cas`",
-        "A result computed without the eventual value",
-        "The same; the [hidden value](#strong-updates-after-weaker-writes) is on the conflict feed",
-        (
-            "consistency/store/test_mixed.py::test_a_strong_update_reports_the_value_it_hides_or_starts_from_it",
+            "consistency/store/test_visible_state.py::test_a_strong_delete_hides_what_is_older_and_not_what_is_newer",
         ),
     ),
     Mixed(
         "A strong write concurrent with a CRDT update",
-        "The strong value",
         "The strong value, regardless of timestamps; the CRDT is on the conflict feed",
         (
             "consistency/store/test_mixed.py::test_a_crdt_and_a_strong_write_end_with_one_type_and_a_conflict",
         ),
     ),
     Mixed(
-        "A strong delete",
-        "Nothing",
-        "Only values written after the delete",
-        (
-            "consistency/store/test_visible_state.py::test_a_strong_delete_hides_what_is_older_and_not_what_is_newer",
-            "consistency/store/test_api.py::test_mixed_levels_on_one_key",
-        ),
-    ),
-    Mixed(
-        "`promote(key)`",
-        "The value that a local read returned",
-        "The same",
-        ("consistency/store/test_api.py::test_mixed_levels_on_one_key",),
-    ),
-    Mixed(
-        'A strong write in a minority, with `on_partition="degraded"`',
-        "The previous strong value; the receipt's `achieved` is `eventual`",
-        "The new value",
-        ("consistency/store/test_cut_off.py::test_each_level_in_a_minority_and_after_the_heal",),
-    ),
-    Mixed(
-        "Writing a plain value to a CRDT key, or the reverse",
-        "The old value; the write raises `WrongType`",
+        "A plain write to a CRDT key, or the reverse",
         "The old value; the write raises `WrongType`",
         ("consistency/store/test_api.py::test_a_type_is_never_changed",),
     ),
 )
 
 LEVELS_HEAD = ("Level", "Acknowledged when", "In a minority", "Read guarantee")
-MIXED_HEAD = ("Writes to one key", "A linearizable read returns", "Other reads return")
+MIXED_HEAD = ("Writes to one key", "The key's value")
 
 
 def levels_table() -> str:

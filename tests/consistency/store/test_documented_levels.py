@@ -31,6 +31,7 @@ ACKNOWLEDGED = {
     "crdt": "on this host's disk; merged everywhere",
 }
 PROMISES = {
+    "latest": "all strong updates acknowledged before it began, or a newer weaker one",
     "linearizable": "all strong updates acknowledged before it began, and nothing else",
     "session": "what the session wrote and saw, or newer",
     "bounded": "all updates that reachable hosts acknowledged, up to the bound",
