@@ -24,6 +24,7 @@ from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import (
     BESIDE_LOGS,
     GROUP,
+    REGISTER,
     CrdtState,
     RegisterState,
     Vector,
@@ -238,6 +239,8 @@ class Writer:
             raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
         if self.is_hidden(store, key) and op != "reset" and not state.is_dead:
             # Reads show a deleted key, so the operation must not bring the old content back.
+            if self._together:  # `admit` did not count the reset
+                self._together += 1
             self.operate(store, key, kind, "reset", [], deps, floor)
         crdt = state.crdt
         stamp = self.hlc.now(max(floor, state.stamp))
@@ -301,6 +304,22 @@ class Writer:
         self.merger.changed(held, key, state, group)
         self._add([store, key, delta.kind, seq, stamp, sent, None, deps, None], 64)
         return _new_update((store, key, seq, stamp, group))
+
+    def prepare(self, store: str, key: str, kind: str, floor: int) -> None:
+        """Raise `UsageError`, `WrongType` or `ClockAhead` if the key would refuse an update.
+
+        Otherwise, an update of this kind with this `floor` succeeds in this loop iteration.
+        """
+        held = self._store(store)
+        state = held.states.get(key) or held.load(key)  # it also validates the key
+        if state is not None:
+            if state.kind == kind:
+                floor = max(floor, state.stamp)
+            elif kind == REGISTER and self.is_hidden(store, key):
+                self.close_batch()  # or `_earlier` might close it between two admitted updates
+            else:
+                raise WrongType(f"store {store!r}, key {key!r} is a {state.kind}, not a {kind}")
+        self.hlc.observe(floor)
 
     def admit(self, updates: int, size_bytes: int) -> None:
         """See `StoreReplica.admit`."""

@@ -647,7 +647,9 @@ class Activation:
         if turn.stopped is not None:  # the method ignored the cancellation
             raise turn.stopped
         turn.in_user_code = False
-        if message.origin is None and message.kind == "ask" and not is_simple(value):
+        # A remote result is encoded for the reply, but that is too late to roll the turn back.
+        is_checked = message.origin is None or turn.buffer is not None
+        if is_checked and message.kind == "ask" and not is_simple(value):
             value = isolated_answer(value, f"agent {self.name!r}, {message.method}")
         if request_id is not None:
             self.state.once().keep(request_id, value, turn)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
-from contextlib import suppress
 from contextvars import Context
 from copy import copy
 from typing import Any, Final, NamedTuple, Protocol
@@ -16,7 +15,7 @@ from quorate.core.tasks import start_task
 from quorate.hosts.agents.activation.failed_turns import label_error
 from quorate.hosts.agents.activation.mailbox import MailboxHost
 from quorate.hosts.model.activation_protocol import ActivationProtocol
-from quorate.hosts.model.envelope import error_of, error_parts, isolated_answer
+from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import Turn
 from quorate.hosts.user_code.failures import as_agent_error
@@ -82,10 +81,11 @@ class SharedCommit(OutputGate):
     def hold(self, turn: Turn, ok: bool, value: Any) -> None:
         """Keep the outcome of a turn until the commit has ended."""
         turn.committing, turn.held_by = True, self
-        # Later turns could change a remote reply. `Malformed` must keep its class for `_end`.
-        if turn.message.origin and turn.message.kind == "ask" and not isinstance(value, Malformed):
-            with suppress(QuorateError):  # the reply reports a result that cannot be encoded
-                value = isolated_answer(value, "") if ok else error_of(error_parts(value))
+        # Later turns could change a remote error; a result has been copied already. `Malformed`
+        # must keep its class for `_end`.
+        is_remote_ask = turn.message.origin and turn.message.kind == "ask"
+        if is_remote_ask and not ok and not isinstance(value, Malformed):
+            value = error_of(error_parts(value))
         self.outcomes[turn] = ok, value
         self.request_ids.add((turn.message.options or {}).get("request_id"))
         if turn.message.deadline > self.turn.message.deadline:

@@ -369,6 +369,7 @@ class Calls:
         try:
             value = wire.codec.decode_value(body)
         except QuorateError as error:
+            error.outcome = "applied"  # the turn has committed; only the result is missing
             message.fail(error)
             return
         message.end(True, value)

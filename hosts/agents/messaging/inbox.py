@@ -289,6 +289,7 @@ class Inbox:
                 self._outbox.add(host, [wire.REPLY, id_, body, degraded])
                 return
             except QuorateError as error:
+                error.outcome = "applied"  # the turn has committed; only the result is missing
                 value = error
         assert isinstance(value, BaseException)
         # MOVED makes the caller send again, which is safe only if the method never started.

@@ -7,15 +7,15 @@ marker comes last.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
 from quorate.consistency.replica.local_writes import Update
-from quorate.consistency.replica.states import RegisterState
+from quorate.consistency.replica.states import REGISTER
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.core.errors import WrongType
-from quorate.hosts.agents.state.buffer import BY_STATE, TurnBuffer
+from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.markers import EncodedDelta, Put, Redo, TurnMark
 
 
@@ -56,9 +56,10 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
     operations: list[CrdtOperations] = []
     deltas: list[Delta] = []
     for key, draft in buffer.drafts.items():
-        if again or draft.kind in BY_STATE:
+        state = core.plane.replica.read(core.name, key)
+        if again or draft.depends_on(state):
             if draft.delta is None:
-                draft.draw(core.plane.replica.read(core.name, key))
+                draft.draw(state)
             if draft.delta is not None:
                 deltas.append(Delta(key, draft.delta, draft.stamp))
         else:
@@ -66,26 +67,20 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
     return LocalPart(mark, puts, operations, deltas, buffer.local_bytes + 128)
 
 
-def check(core: Keyspace, part: LocalPart) -> None:
-    """Raise if any update would be rejected: `WrongType`, `StorageFull`, `Overloaded`,
-    `Stopped`.
-    """
-    replica, name = core.plane.replica, core.name
-    replica.admit(part.updates, part.size_bytes)
+def check_keys(core: Keyspace, part: LocalPart, turn_key: str) -> None:
+    """Raise if a key would refuse its update: `UsageError`, `WrongType`, `ClockAhead`."""
+    prepare = partial(core.plane.replica.writer.prepare, core.name)
     for key, _ in part.puts:
-        state = replica.read(name, key)
-        if state is not None and not isinstance(state, RegisterState):
-            raise WrongType(f"{core.what(key)} is a {state.kind} now, not a plain value")
-    kinds = [(one.key, one.kind) for one in part.operations]
-    kinds += [(one.key, one.delta.kind) for one in part.deltas]
-    for key, kind in kinds:
-        state = replica.read(name, key)
-        if state is not None and state.kind != kind:
-            raise WrongType(f"{core.what(key)} is a {state.kind} now, not a {kind}")
+        prepare(key, REGISTER, core.floor(key))
+    for key, kind, _ in part.operations:
+        prepare(key, kind, core.floor(key))
+    for key, delta, stamp in part.deltas:
+        prepare(key, delta.kind, max(stamp, core.floor(key)))
+    prepare(turn_key, REGISTER, 0)
 
 
 def apply(core: Keyspace, part: LocalPart, turn_key: str, deps: dict[int, int] | None) -> Update:
-    """Apply all updates. Call `check` first, without yielding in between.
+    """Apply all updates. Call `Progress.admit` first, without yielding in between.
 
     `deps` lists the updates of other hosts that a reader must have seen.
     """

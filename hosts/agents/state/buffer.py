@@ -7,21 +7,24 @@ key. A turn reads its own writes.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from copy import deepcopy
 from typing import Any, Final, NoReturn
 
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
 from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, MAP_KEYS_MAX, SET_ELEMENTS_MAX
 from quorate.consistency.crdt.maps import OrMap
-from quorate.consistency.crdt.sets import OrSet, TwoPhaseSet
+from quorate.consistency.crdt.sets import Elements
 from quorate.consistency.replica.local_writes import REMOVALS
 from quorate.consistency.replica.states import CrdtState, KeyState
 from quorate.consistency.store.session import Session
 from quorate.core import codec
-from quorate.core.errors import LimitExceeded, UsageError, WrongType
+from quorate.core.errors import LimitExceeded, OutcomeUnknown, UsageError, WrongType
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.state.markers import DOTS_MAX
 from quorate.hosts.agents.state.options import LEVELS, WriteSpec
 from quorate.hosts.agents.state.receipts import TurnReceipt
@@ -91,7 +94,18 @@ class Draft:
             tried.operate(op, args, 1, tried.dots_needed(op, args), 1)
             if op == "add" and state is not None:
                 _check_room(state.crdt, len(self.ops))
+        if self.kind not in BY_STATE and args and not is_simple(args[0]):
+            with suppress(Exception):  # a value that cannot be copied is used as it is
+                args = deepcopy(args)  # the method may change the value before the commit
         self.ops.append((op, args))
+
+    def depends_on(self, state: KeyState | None) -> bool:
+        """Return whether an operation might fail on `state`, so that the turn needs a delta."""
+        if isinstance(state, CrdtState) and isinstance(state.crdt, Elements):
+            # A merge may have filled the set since the operations were tried.
+            additions = sum(op == "add" for op, _ in self.ops)
+            return additions > max(0, SET_ELEMENTS_MAX - len(state.crdt.elements))
+        return self.kind in BY_STATE
 
     def draw(self, state: KeyState | None) -> Crdt:
         """Return the working copy, creating it from `state` if necessary."""
@@ -153,7 +167,7 @@ def copied(crdt: Crdt) -> Crdt:
 
 
 def _check_room(crdt: Crdt, more: int) -> None:
-    if isinstance(crdt, OrSet | TwoPhaseSet) and len(crdt.elements) + more >= SET_ELEMENTS_MAX:
+    if isinstance(crdt, Elements) and len(crdt.elements) + more >= SET_ELEMENTS_MAX:
         raise LimitExceeded(f"a {crdt.kind} has at most {SET_ELEMENTS_MAX} elements")
 
 
@@ -191,6 +205,8 @@ class TurnBuffer:
     weakest = ""
     done = False
     """Whether the turn has committed or rolled back, so that no more writes are accepted."""
+    has_effect = False
+    """Whether the commit has made its first write, so that it can no longer be refused."""
     sessions: tuple[Session, ...] = ()
     rows: tuple[Row, ...] = ()
     """Internal rows that are written in the same strong commit as the agent's keys."""
@@ -420,7 +436,14 @@ class TurnBuffer:
         self.done = True
         if self.notes:
             self._admit_notes(self.notes)
-        return await self._commit(self, deadline, marks)
+        try:
+            return await self._commit(self, deadline, marks)
+        except Exception as error:
+            if self.has_effect and getattr(error, "outcome", "not_applied") == "not_applied":
+                raise OutcomeUnknown(
+                    f"the commit failed after its first write: {error!r}"
+                ) from error
+            raise
 
     def rollback(self) -> None:
         """Discard the writes. This does not affect a commit whose outcome is unknown."""

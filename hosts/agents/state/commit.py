@@ -12,7 +12,7 @@ A commit has these stages, in this order:
 Invariants: if the strong part is refused, nothing is applied locally. If its outcome is unknown,
 nothing is applied locally until it is known (see `unknown_commits.py`). If it committed, it
 includes the local part (`~redo`), which is applied before the next turn on whichever host runs that
-turn.
+turn. After the first write, no error has the outcome `not_applied`.
 """
 
 from __future__ import annotations
@@ -175,8 +175,11 @@ class Committer:
             mark = progress.next_mark(used.local)
             local = apply.local_part(self._core, buffer, mark, again=is_strong)
         if is_strong:
+            if local is not None:  # once the strong part has committed, it is too late to refuse
+                apply.check_keys(self._core, local, progress.turn_key())
             self.on_step("asked")
             committed = await self._commit_strong(buffer, local, marks, until)
+            buffer.has_effect = True
             progress.usage.strong = used.strong
             progress.usage.wrote(used.sizes)
             self.on_step("strong")
@@ -287,13 +290,14 @@ class Committer:
             progress.redo_due = True
             return None
         try:
-            apply.check(self._core, local)
+            progress.admit(local)
         except QuorateError:
             if committed is None:
                 raise
             progress.redo_due = True
             await self._redo_local(until)
             return None
+        buffer.has_effect = True
         update = progress.apply(local, self._deps(buffer))
         deleted_values.on_applied(progress, local.puts)
         if committed is not None:

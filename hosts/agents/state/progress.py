@@ -5,6 +5,7 @@ Recovery and commits update these values. Only `fetch_current` waits.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
@@ -12,6 +13,7 @@ from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
+from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine.agents.agent_commands import Mark, Write
 from quorate.hosts.agents.state import apply
@@ -164,8 +166,13 @@ class Progress:
 
     # --- what was written and seen ----------------------------------------------------------------
 
+    def admit(self, part: LocalPart) -> None:
+        """Raise if the replica would refuse any update of a turn, or else reserve their batch."""
+        apply.check_keys(self.core, part, self.keys.turn(part.mark.epoch))
+        self.plane.replica.admit(part.updates, part.size_bytes)
+
     def apply(self, part: LocalPart, deps: dict[int, int] | None) -> Update:
-        """Apply a turn's local part. Call `applying.check` first, without yielding in between."""
+        """Apply a turn's local part. Call `admit` first, without yielding in between."""
         self.is_writing = True
         try:
             update = apply.apply(self.core, part, self.keys.turn(part.mark.epoch), deps)
@@ -180,9 +187,12 @@ class Progress:
         self.usage.local = mark.used_bytes
         self.wrote(self.plane.replica.actor, update.seq)
         if self.former and mark.epoch == self.holder.epoch:
-            for key in self.former:  # the new marker supersedes them
-                self.plane.replica.put(self.core.name, key, None)
-            self.former = []
+            # The new marker supersedes them. The turn has been applied and must not fail now, so a
+            # later turn deletes what the clock or a busy disk refuses.
+            with suppress(Unavailable):
+                while self.former:
+                    self.plane.replica.put(self.core.name, self.former[0], None)
+                    del self.former[0]
 
     @property
     def past(self) -> Past:

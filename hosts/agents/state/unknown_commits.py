@@ -91,7 +91,7 @@ class CommitResolver:
             if not progress.holder.holds:
                 raise Fenced(f"agent {progress.holder.name!r}: this host does not run it any more")
             try:
-                apply.check(progress.core, part)
+                progress.admit(part)
                 break
             except QuorateError:
                 plane.check()

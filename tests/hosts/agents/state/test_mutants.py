@@ -40,6 +40,7 @@ def test_the_local_part_is_done_though_the_strong_one_is_refused(
     async def first_locally(self: Any, buffer: Any, local: Any, marks: Any, until: float) -> Any:
         if local is not None:
             await self._apply_local(buffer, local, None, until)
+            buffer.has_effect = False
         return await real(self, buffer, local, marks, until)
 
     async def scenario() -> None:
