@@ -10,6 +10,8 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.core.group.agent_commands import Bindings
+from quorate.core.machine.records import AgentRecord
+from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.api.agents import Agents
@@ -142,10 +144,14 @@ class AgentComponents:
             on_started=lambda activation: self.restarts.on_started(activation),
             on_failed=lambda activation, error: self.restarts.on_failed(activation, error),
             on_corrupt=lambda activation, error: self.health_monitor.on_error(activation, error),
-            on_rebound=lambda activation, record: self.migration.on_rebound(activation, record),
+            on_rebound=self._on_rebound,
             on_asked=lambda activation, message: self.deadlines.agree(activation, message),
             stand_in=lambda record: self.minority.activation_for(record),
         )
+
+    def _on_rebound(self, activation: Activation, record: AgentRecord) -> None:
+        if not self.minority.outlasts(activation, record):
+            self.migration.on_rebound(activation, record)
 
     def _add_messaging(self, context: AgentContext) -> None:
         """Build the components that send, receive and cancel calls."""

@@ -181,6 +181,7 @@ class AgentEngine:
                     self._check_hosts()
                     break
             self._clean_after(changes)
+            parts.minority.before_changes(changes)
             parts.directory.on_changes(changes)
             parts.activations.crashes.on_changes(changes, effects.agent_taken)
             parts.activations.on_changes(changes)

@@ -135,6 +135,10 @@ class Activations:
         me = self.context.host_id
         found = self.live.get(target)
         record = found.record if found is not None else self.directory.lookup(target)
+        if found is None and record is not None and self.context.cut_off():
+            instead = self.stand_in(record)  # whatever the epoch: this host may never learn of it
+            if instead is not None:
+                return instead
         if record is None or epoch > record.epoch:
             if home_of(target) is not None or (
                 record is None and self.context.group.machine.revision >= epoch
@@ -143,9 +147,6 @@ class Activations:
             raise Moved(f"host {me!r} does not know the location of agent {target!r} yet")
         if found is not None:
             return found
-        instead = self.stand_in(record) if self.context.cut_off() else None
-        if instead is not None:
-            return instead
         if record.host != me or record.lease != self.lease.lease:
             raise Moved(
                 f"agent {target!r} is not on host {me!r}",

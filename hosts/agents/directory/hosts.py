@@ -173,6 +173,10 @@ class AgentHosts:
         """Every host that runs agents, by id."""
         return self._rows
 
+    def last_rows(self) -> Iterable[HostRow]:
+        """Return all rows, and the last ones of the connected hosts that have lost their leases."""
+        return (self._former | self._rows).values()
+
     def get(self, host: str) -> HostRow | None:
         return self._rows.get(host)
 

@@ -82,6 +82,7 @@ class Inbox:
         self._directory = parts.directory
         self._live = parts.activations.live
         self._activation_for = parts.activations.activation_for
+        self._stand_in = parts.activations.stand_in
         self._outbox = parts.outbox
         parts.outbox.to_self = lambda envelope: self._on_envelope(context.host_id, envelope)
         self._calls = calls
@@ -174,7 +175,7 @@ class Inbox:
                 forward.origins[origin] = parts[1]
                 self._forward(origin, parts, hops, forward.host)
                 return
-        if parts[6] and self._is_over(parts[6], parts[7]):
+        if parts[6] and self._is_over(parts[6], parts[7]) and not self._is_in_minority(target):
             self._counts["fenced"] += 1
             self._refuse_sender(origin, parts)
             return
@@ -183,7 +184,7 @@ class Inbox:
                 activation = self._activation_for(target, epoch)
             elif not activation.holds and not activation.collects:
                 raise Fenced(f"host {self._host_id!r} cannot be sure that it runs {target!r}")
-            elif epoch > activation.epoch:
+            elif epoch > activation.epoch and not activation.degraded:
                 raise Moved(f"agent {target!r} is now bound to another host")
             if 0 < epoch < activation.epoch and not activation.degraded:
                 raise Moved(f"agent {target!r} was placed again after the message was sent")
@@ -215,6 +216,11 @@ class Inbox:
         """Return whether the sender's activation with this epoch is known to have ended."""
         record = self._directory.peek(name)
         return record is not None and record.epoch > epoch
+
+    def _is_in_minority(self, name: str) -> bool:
+        """Return whether the agent answers without a majority, as its callers on this side do."""
+        record = self._directory.lookup(name)
+        return record is not None and self._stand_in(record) is not None
 
     def _message(self, origin: str, parts: wire.Envelope, hops: int) -> Message:
         peer = self._peers.get(origin)

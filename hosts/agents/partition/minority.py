@@ -8,6 +8,7 @@ what the minority side did. A paused agent gives its callers a definite error in
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -19,6 +20,7 @@ from quorate.hosts.model.start_spec import spec_of
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
@@ -60,6 +62,13 @@ class _DetachedActivation:
         self.turns_before = activation.turns
         self.writes_before = activation.commits
         self.stands_in = stands_in
+        """Whether it is not the group's binding, so that it must end after the partition."""
+
+    def continue_report(self, earlier: _DetachedActivation) -> None:
+        """Count the work of an activation that ended earlier in the same partition."""
+        self.since = earlier.since
+        self.turns_before -= earlier.activation.turns - earlier.turns_before
+        self.writes_before -= earlier.activation.commits - earlier.writes_before
 
 
 @dataclass(eq=False, repr=False)
@@ -71,6 +80,8 @@ class Minority:
 
     def __post_init__(self) -> None:
         self._detached: dict[str, _DetachedActivation] = {}
+        self._former_hosts: dict[str, str] = {}
+        """Name -> its host when the partition began, for agents that were placed again since."""
         self.kept: deque[MinorityReport] = deque(maxlen=REPORTS_KEPT)
 
     def policy_of(self, record: AgentRecord) -> str:
@@ -83,7 +94,7 @@ class Minority:
     def check(self) -> None:
         """Check whether this host has lost or regained the majority, and update its agents."""
         if self.parts.lease.valid() or not self.context.cut_off():
-            if self._detached and not self.context.cut_off():
+            if self._detached or self._former_hosts:
                 self._meet()
             return
         for activation in list(self.parts.activations.live.values()):
@@ -97,7 +108,10 @@ class Minority:
 
     def _go_on(self, activation: Activation, policy: str, *, stands_in: bool) -> None:
         wall = self.context.group.clock.wall()
-        self._detached[activation.name] = _DetachedActivation(activation, wall, stands_in=stands_in)
+        detached = _DetachedActivation(activation, wall, stands_in=stands_in)
+        if (earlier := self._detached.get(activation.name)) is not None:
+            detached.continue_report(earlier)
+        self._detached[activation.name] = detached
         activation.degraded = True
         activation.read_only = policy != "split_brain"
         activation.nudge()
@@ -114,6 +128,23 @@ class Minority:
                     )
                 )
 
+    def before_changes(self, changes: Iterable[Change]) -> None:
+        """Remember the agents' hosts, so that calls on this side stay with the running instance."""
+        if self.context.cut_off():
+            for name, _, _ in changes:
+                if (record := self.parts.directory.cached(name)) is not None:
+                    self._former_hosts.setdefault(name, record.host)
+
+    def outlasts(self, activation: Activation, record: AgentRecord) -> bool:
+        """Return whether an activation continues although the majority has placed its agent again.
+
+        It keeps its epoch, so that its turn markers and dots differ from those of the new host.
+        """
+        if not (activation.degraded and activation.life == record.life and self.context.cut_off()):
+            return False
+        self._detached[activation.name].stands_in = True
+        return True
+
     def stand_in(self, record: AgentRecord) -> str | None:
         """Return the host on the minority side that answers for an agent.
 
@@ -123,23 +154,25 @@ class Minority:
             return None
         able = [
             row.id
-            for row in self.parts.hosts.rows.values()
+            for row in self.parts.hosts.last_rows()
             if record.kind in row.classes
             and (row.id == self.context.host_id or self.context.is_up(row.id))
         ]
         if self.parts.classes.get(record.kind) is not None:
             able.append(self.context.host_id)
-        return policies.stand_in(record.name, record.host, able)
+        return policies.stand_in(
+            record.name, self._former_hosts.get(record.name, record.host), able
+        )
 
     def activation_for(self, record: AgentRecord) -> Activation | None:
-        """Return the activation that answers here without a majority, or None."""
-        found = self._detached.get(record.name)
-        if found is not None:
-            return found.activation
-        if self.parts.lease.valid() or self.stand_in(record) != self.context.host_id:
+        """Return the activation that answers here without a majority, or None.
+
+        The sender's choice of this host counts, because the two may know different placements.
+        """
+        if self.parts.lease.valid() or self.stand_in(record) is None:
             return None
         here = self.parts.activations.live.get(record.name)
-        if here is None:
+        if here is None and self.parts.classes.get(record.kind) is not None:
             here = self.parts.activations.activate(record._replace(status="placed"))
             self._go_on(here, self.policy_of(record), stands_in=True)
         return here
@@ -160,6 +193,7 @@ class Minority:
         """After a partition, end and report the activations that are no longer bound here."""
         if self.context.cut_off():
             return
+        self._former_hosts.clear()
         lease = self.parts.lease.lease
         for name, one in list(self._detached.items()):
             activation = one.activation
