@@ -79,6 +79,8 @@ class Progress:
     former: list[str] = field(default_factory=list[str])
     """The markers of earlier epochs, which the first turn of this epoch deletes."""
     _turn_key: tuple[int, str] = (0, "")
+    _minority_id: int = 0
+    """Replaces the epoch in the dots of turns without a majority."""
     is_writing: bool = False
     """Whether its updates are being applied to the replica right now."""
     unknown: bool = False
@@ -120,7 +122,11 @@ class Progress:
     def dots_of_next_turn(self) -> tuple[int, int]:
         """Return (the actor ID, the dot just before the next turn's range)."""
         ahead = 2 if self.in_doubt else 1
-        return actor_of(self.holder.epoch), first_dot(self.mark.number + ahead)
+        epoch = self.holder.epoch
+        if self.holder.degraded:
+            # The majority may run the agent under the same epoch. Equal dots would not merge.
+            epoch = self._minority_id = self._minority_id or self.plane.group.rng.getrandbits(52)
+        return actor_of(epoch), first_dot(self.mark.number + ahead)
 
     # --- reading ----------------------------------------------------------------------------------
 

@@ -11,10 +11,12 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.replica.states import BESIDE_LOGS
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.partition import minority
 from quorate.hosts.agents.partition.minority import Minority, MinorityReport
+from quorate.hosts.agents.state import progress
 from tests.async_tests import run_test
 
 
@@ -124,10 +126,31 @@ async def test_both_sides_are_merged_after_the_minority_has_heard_of_the_new_pla
 
         (report,) = await partition.heal()
         assert (report.turns, report.wrote) == (9, True)
+        assert report.epoch < report.present_epoch
         assert report.present_host == partition.placement("a") != "c"
         assert await partition.till("c").sell("after") == report.present_host
         assert await partition.till("c").sold() == 11
         assert len(await partition.till("c").roll()) == 12
+
+
+async def test_a_temporary_instance_and_the_bound_one_both_keep_their_appends():
+    async with till_on("a", Till, 3, "c") as partition:
+        await wait(1)
+        await partition.begin()
+        for number in range(3):
+            for host in "ac":
+                await partition.till(host).print_line(f"{host}{number}")
+        await partition.heal()
+        await partition.till("c").print_line("end")
+        assert sorted(await partition.till("a").roll()) == [
+            "a0",
+            "a1",
+            "a2",
+            "c0",
+            "c1",
+            "c2",
+            "end",
+        ]
 
 
 async def test_a_degraded_agent_keeps_answering_and_writes_nothing():
@@ -247,6 +270,12 @@ def returning_ended_activations(real: Any) -> Any:
             lambda: run_test(
                 test_two_hosts_of_five_keep_using_one_instance, own_host="e", listeners="de"
             ),
+        ),
+        (
+            progress,
+            "actor_of",
+            lambda epoch: BESIDE_LOGS,
+            test_a_temporary_instance_and_the_bound_one_both_keep_their_appends,
         ),
         (
             AgentHosts,
