@@ -181,7 +181,7 @@ class Writer:
         floor: int,
         stamp: int = 0,
     ) -> Update:
-        """Write a register, replacing all its local entries. A `stamp` must exceed theirs."""
+        """Write a register, replacing all its local entries. It gets `stamp` if that is newer."""
         check_key(key)
         size_bytes = 0 if value is None else len(value)
         self._check(key, size_bytes)
@@ -204,7 +204,7 @@ class Writer:
         for entry in state.entries:
             if entry.stamp > floor:
                 floor = entry.stamp
-        stamp = stamp or self.hlc.now(floor)
+        stamp = stamp if stamp > floor else self.hlc.now(floor)
         actor, seq = self.actor, self.head + 1
         self.head = seq
         context = {**state.context, actor: seq}

@@ -211,6 +211,7 @@ class StoreReplica(ReplicaComponents):
         *,
         deps: Vector | None = None,
         floor: int = 0,
+        stamp: int = 0,
     ) -> Update:
         """Write a register, or delete it if `value` is None. `hooks.on_durable` reports the sync.
 
@@ -218,7 +219,7 @@ class StoreReplica(ReplicaComponents):
         """
         if value is None:
             return self.writer.delete(store, key, deps, floor)
-        return self.writer.put(store, key, value, deps, floor)
+        return self.writer.put(store, key, value, deps, floor, stamp)
 
     def operate(
         self,

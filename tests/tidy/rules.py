@@ -211,6 +211,7 @@ SHELLS: dict[str, str] = {
     "consistency/store/owner_choice.py": _CALLERS,
     "consistency/store/owner_timeouts.py": _CALLERS,
     "consistency/store/purge.py": _CALLERS,
+    "consistency/store/strong_reads.py": _CALLERS,
     "consistency/store/tombstones.py": _CALLERS,
     "consistency/store/waits.py": _CALLERS,
     **{

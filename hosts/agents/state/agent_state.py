@@ -9,7 +9,6 @@ from typing import Any, Final, Unpack, overload
 from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
-from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from
@@ -147,8 +146,8 @@ class AgentState(PublicApi, TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         await self._reads.bring(full, self._plane.until(options.get("timeout")))
-        state = buffer.drafts.get(full) or self._plane.replica.read(self._progress.core.name, full)
-        if state is None or isinstance(state, RegisterState):
+        state = buffer.drafts.get(full) or self._progress.core.crdt(full)
+        if state is None:
             return await self._put(key, None, options)
         return await self.operate(key, state.kind, "reset", [], **options)
 
@@ -335,8 +334,9 @@ class AgentState(PublicApi, TypedKeys):
     async def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry:
         """Read a key together with its version.
 
-        A key that the current turn wrote shows its next version, without a stamp. A new key
-        gets a higher one if tombstones are collected before the commit.
+        A key that the current turn wrote shows the version that the commit gives it. A strong
+        write has no stamp yet, and a new key gets a higher version if tombstones are collected
+        before the commit.
 
         Args:
             key: The key.
@@ -354,6 +354,7 @@ class AgentState(PublicApi, TypedKeys):
         await wait_for_earlier_turns()
         if (buffer := self._mine()) is not None:  # a commit gives a key only one new version
             buffer.commits_alone = True
+            self._reads.reserve_stamp(full, buffer)
         view = await self._view(full, key, options, crdt=False)
         return Entry(
             key,

@@ -7,6 +7,7 @@ marker comes last.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -43,6 +44,8 @@ class LocalPart(NamedTuple):
     operations: list[CrdtOperations]
     deltas: list[Delta]
     size_bytes: int
+    stamps: Mapping[str, int] = {}
+    """See `TurnBuffer.stamps`."""
 
     @property
     def updates(self) -> int:
@@ -64,7 +67,7 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
                 deltas.append(Delta(key, draft.delta, draft.stamp))
         else:
             operations.append(CrdtOperations(key, draft.kind, draft.ops))
-    return LocalPart(mark, puts, operations, deltas, buffer.local_bytes + 128)
+    return LocalPart(mark, puts, operations, deltas, buffer.local_bytes + 128, buffer.stamps)
 
 
 def check_keys(core: Keyspace, part: LocalPart, turn_key: str) -> None:
@@ -86,7 +89,7 @@ def apply(core: Keyspace, part: LocalPart, turn_key: str, deps: dict[int, int] |
     """
     replica, name, floor = core.plane.replica, core.name, core.floor
     for key, value in part.puts:
-        replica.put(name, key, value, deps=deps, floor=floor(key))
+        replica.put(name, key, value, deps=deps, floor=floor(key), stamp=part.stamps.get(key, 0))
     for key, kind, ops in part.operations:
         least = floor(key)
         for op, args in ops:

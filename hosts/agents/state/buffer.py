@@ -227,6 +227,8 @@ class TurnBuffer:
         self.strong: dict[str, bytes | None] = {}
         """Keys include the agent's prefix. None deletes the key."""
         self.puts: dict[str, bytes | None] = {}
+        self.stamps: dict[str, int] = {}
+        """The stamps that were chosen early, for the puts whose version the turn has read."""
         self.drafts: dict[str, Draft] = {}
         self.notes: dict[tuple[str, str], bytes | None] = {}
         self.undo: list[Callable[[], object]] = []
@@ -264,6 +266,7 @@ class TurnBuffer:
             self._admit_local(key not in self.puts, size_bytes)
             self.puts[key] = value
             self.local_bytes += size_bytes
+        self.stamps.pop(key, None)
         return self._asked(asked)
 
     def put_any_size(self, key: str, value: bytes | None, asked: WriteSpec) -> TurnReceipt:

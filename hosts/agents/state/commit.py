@@ -238,7 +238,10 @@ class Committer:
             state = plane.replica.read(name, key)
             # Reads prefer the later stamp, so the write must be later than the local value.
             floor = least if state is None else max(least, state.stamp)
-            writes.append([NAMESPACE, key, value, self._stamp(floor)])
+            stamp = self._stamp(floor)
+            if key in buffer.stamps:  # the turn's later weak write must keep its version
+                stamp = buffer.stamps[key] - 1
+            writes.append([NAMESPACE, key, value, stamp])
         redo = None
         if local is not None:
             stamps = {key: stamp for _, key, _, stamp in writes}

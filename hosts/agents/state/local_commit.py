@@ -23,6 +23,7 @@ def apply_quickly(progress: Progress, buffer: TurnBuffer) -> Update | None:
         not buffer.durable
         or buffer.wait_for != 1
         or buffer.sessions
+        or buffer.stamps
         or buffer.receipt.asked == "session"
         or not usage.known
         or not progress.holder.holds

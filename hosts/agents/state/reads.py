@@ -36,7 +36,7 @@ from quorate.hosts.user_code.value_validation import loaded
 # asks an owner that has everything the agent wrote and saw, unless it is a strong read of a key
 # that is known to have no weak write. An unresolved commit is resolved first.
 
-WEAK_VERSION_MIN: Final = 1 << 52
+WEAK_VERSION_BASE: Final = 1 << 52
 STRONG_KEYS_MAX: Final = 4096
 """How many keys without a weak write an activation remembers."""
 out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
@@ -118,7 +118,11 @@ class StateReads:
         if buffer is not None:
             found, value = buffer.shown(key)
             if found:
-                return written(value, self._next_version(key))
+                view = written(value, self._next_version(key))
+                if key in buffer.puts:
+                    actor = self._plane.replica.actor
+                    return view._replace(version=Version(actor, 0, buffer.stamps.get(key, 0)))
+                return view
             draft = buffer.drafts.get(key)
             if draft is not None:
                 crdt = draft.draw(self._plane.replica.read(core.name, key))
@@ -204,6 +208,12 @@ class StateReads:
             out_of_reach[error] = progress.holder.name
             raise
 
+    def reserve_stamp(self, key: str, buffer: TurnBuffer) -> None:
+        """If the turn has written the key weakly, choose its stamp and thus its version now."""
+        if buffer.puts.get(key) is not None and key not in buffer.stamps:
+            # The stamp before it stays free for an earlier strong write of the same turn.
+            buffer.stamps[key] = self._plane.replica.hlc.now(self._core.view(key).stamp + 1)
+
     def report_hidden(self, key: str, buffer: TurnBuffer, read: bytes | None, value: bytes) -> None:
         """Report it if a strong write of `value` read `read` although a newer value exists."""
         core = self._core
@@ -248,7 +258,7 @@ def version_for_cas(view: View) -> Version | None:
     """
     if view.version is None or not is_weak(view):
         return view.version
-    return view.version._replace(seq=WEAK_VERSION_MIN + view.version.stamp % WEAK_VERSION_MIN)
+    return view.version._replace(seq=WEAK_VERSION_BASE + view.version.stamp % WEAK_VERSION_BASE)
 
 
 def with_large_value(machine: Machine, view: View) -> View:
