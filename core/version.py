@@ -2,7 +2,7 @@
 
 from typing import Final
 
-VERSION = "0.3.0"
+VERSION = "0.4.0"
 
 COMMAND_VERSION: Final = 10
 """The newest version of the log's commands. `core/machine/commands.py` lists the versions."""

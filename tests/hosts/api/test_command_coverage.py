@@ -98,7 +98,7 @@ ROWS = {
     **rows(10, commands.increment("k", 1, ns=NS), **CLIENT_DATA),
 }
 UNLESS_KEY = "; for a write of a key, add it to ops.KEY_WRITES instead"
-CLOSED_VERSION, CLOSED_COMMANDS = 9, 47
+CLOSED_VERSION, CLOSED_COMMANDS = 10, 48
 """The last released command version, and how many commands it has."""
 CODES = {name: code for name, code in vars(ops).items() if type(code) is int and code > 0}
 DOCUMENTED_AS = {"JOBS_RULES": "set_rules", "JOBS_EXPIRE": "expire_takes", "RANGE": "range_"}
