@@ -24,7 +24,7 @@ UNEXPORTED = {
     "MergeFailed": ("consistency.store.merging", "consistency.store.merge_functions"),
     "WrongStatement": ("core.misuse", "core.context_manager_errors"),
 }
-"""Classes that public calls return or raise, with their modules in 0.1.0 and in 0.2.0."""
+"""Classes that public calls return or raise, with their modules in 0.1.0 and since 0.2.0."""
 
 
 def attribute_names(value):

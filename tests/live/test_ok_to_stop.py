@@ -59,7 +59,7 @@ def test_an_upgraded_host_answers_for_hosts_of_an_earlier_release(commit, tmp_pa
         for name in "abc":
             assert check(name, "--wait", "60") == (0, [])
         by_old_host = command("member", "ok-to-stop", "a", via="b")
-        assert ("is its release older?" in by_old_host.stderr) == (commit != "f6475690")
+        assert ("is its release older?" in by_old_host.stderr) == (COMMAND_VERSIONS[commit] < 9)
         assert command("member", "ok-to-stop", "a", "--wait", "60", via="bca").returncode == 0
         assert "not a member" in command("member", "ok-to-stop", "x", "--wait", "600").stderr
         assert command("hosts", "drain", "b").returncode == 0

@@ -3,7 +3,7 @@
 import asyncio
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -20,6 +20,7 @@ pytestmark = pytest.mark.processes
 
 LARGE = bytes(1_100_000)
 SECRET = "a-shared-secret-for-tests"
+SERVING = ("c28c9a2", "faa06acc", "650d17a1")
 
 
 @pytest.fixture(scope="module")
@@ -40,14 +41,15 @@ def started(tree, *words):
 
 @pytest.fixture(scope="module")
 def old_hosts(trees, tmp_path_factory):
-    """The admin address of a host of each release that serves clients."""
-    first, second = free_addresses(2)
-    with (
-        started(trees["c28c9a2"], "host", tmp_path_factory.mktemp("a"), first) as one,
-        started(trees["faa06acc"], "host", tmp_path_factory.mktemp("a"), second) as other,
-    ):
-        assert one.stdout.readline() and other.stdout.readline()
-        yield {"c28c9a2": first, "faa06acc": second}
+    """The admin address of a host of each release in `SERVING`."""
+    admins = dict(zip(SERVING, free_addresses(len(SERVING)), strict=True))
+    with ExitStack() as stack:
+        processes = [
+            stack.enter_context(started(trees[commit], "host", tmp_path_factory.mktemp("a"), admin))
+            for commit, admin in admins.items()
+        ]
+        assert all(process.stdout.readline() for process in processes)
+        yield admins
 
 
 @scenario
@@ -94,7 +96,7 @@ async def test_a_newer_operation_says_to_upgrade_a_host_of_faa06acc(old_hosts):
             await client.request("cluster.finalize_upgrade")
 
 
-@pytest.mark.parametrize("commit", ["c28c9a2", "faa06acc"])
+@pytest.mark.parametrize("commit", SERVING)
 @scenario
 async def test_a_client_falls_back_to_the_calls_of_an_old_host(old_hosts, commit, caplog):
     async def fail(value):
@@ -116,6 +118,17 @@ async def test_a_client_falls_back_to_the_calls_of_an_old_host(old_hosts, commit
         await asyncio.wait([worker])
         assert job.attempts == (2 if commit == "c28c9a2" else 1)
         assert ("cannot store Retry(on=)" in caplog.text) == (commit == "c28c9a2")
+
+
+@pytest.mark.parametrize("commit", SERVING)
+@scenario
+async def test_a_strong_store_works_through_an_old_host(old_hosts, commit):
+    async with quorate.connect(old_hosts[commit], **PATIENT) as client:
+        store = client.store("accounts", consistency="strong")
+        await store.put("ann", 1)
+        entry = await store.get_entry("ann")
+        await store.cas("ann", entry.value + 1, version=entry.version.seq)
+        assert await store.get("ann") == 2
 
 
 @pytest.mark.parametrize("version", [7, 8])
@@ -162,7 +175,7 @@ async def test_a_worker_of_faa06acc_gets_large_jobs(trees):
             assert await (await host.queue("q").put(LARGE)) == ["old", len(LARGE)]
 
 
-@pytest.mark.parametrize("commit", ["78b4aa7", "faa06acc"])
+@pytest.mark.parametrize("commit", ["78b4aa7", "faa06acc", "650d17a1"])
 @scenario
 async def test_an_old_member_refuses_an_unknown_request_as_unsupported(trees, tmp_path, commit):
     peers = dict(zip("ab", free_addresses(2), strict=True))

@@ -18,7 +18,7 @@ def known_to(description, earlier):
     return {key: known_to(description.get(key), earlier.get(key)) for key in keys}
 
 
-@pytest.mark.parametrize("commit", ["faa06acc", "f6475690"])
+@pytest.mark.parametrize("commit", ["faa06acc", "f6475690", "650d17a1"])
 def test_the_pickles_of_a_release_load(commit, tmp_path):
     made = run_python(source_tree(commit), "-P", release_pickles.__file__, tmp_path / "pickles")
     assert made.returncode == 0, made.stderr

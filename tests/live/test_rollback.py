@@ -87,6 +87,21 @@ def test_an_upgrade_from_f6475690_can_be_rolled_back(tmp_path):
     assert is_refused(old, folder) == (limit < COMMAND_VERSION)
 
 
+def test_an_upgrade_from_650d17a1_can_be_rolled_back_at_any_time(tmp_path):
+    old, folder, backup = source_tree("650d17a1"), tmp_path / "a", str(tmp_path / "new.backup")
+    run(old, folder, "1")
+    assert run(ROOT, folder, "2", large=True)["version"] == COMMAND_VERSIONS["650d17a1"]
+    assert run(old, folder, "3")["jobs"] == ["1", "2", "3"]
+
+    run(ROOT, folder, "4", finalize=True, backup=backup)
+    restored = tmp_path / "restored" / "a"
+    done = run_python(old, "-m", "quorate", "restore", backup, "--data", restored)
+    assert done.returncode == 0, done.stderr
+    for data in (folder, restored):
+        rolled_back = run(old, data, "5")
+        assert (rolled_back["jobs"], rolled_back["large"]) == (["1", "2", "3", "4", "5"], 1)
+
+
 @pytest.mark.parametrize("commit", RELEASES)
 def test_after_a_crash_during_the_switch_the_old_release_works_or_refuses(trees, tmp_path, commit):
     old, refusals = trees[commit], []

@@ -8,7 +8,8 @@ from tests.readme.pages import PAGES, page_id
 
 GUIDES = [page for page in PAGES if page.parent.name == "guide"]
 EARLIER_RELEASE = re.compile(
-    r"78b4aa7|c28c9a2|faa06acc|f6475690|\b(?:earlier|older|previous|former)\s+releases?\b",
+    r"78b4aa7|c28c9a2|faa06acc|f6475690|650d17a1"
+    r"|\b(?:earlier|older|previous|former)\s+releases?\b",
     re.IGNORECASE,
 )
 
