@@ -12,6 +12,7 @@ from quorate.chaos.mutants import (
     attempts,
     coordination,
     jobs,
+    levels,
     machine,
     messages,
     programs,
@@ -45,7 +46,7 @@ def virtual_mutants(*subjects: str) -> list[Mutant]:
     """
     from quorate.chaos.mutants import disasters, liveness, overload, routine, simulator_patches
 
-    simulated = (simulator_patches, disasters, liveness, overload, routine)
+    simulated = (simulator_patches, disasters, levels, liveness, overload, routine)
     return [
         mutant
         for module in (*_MODULES, programs, *simulated)

@@ -18,6 +18,7 @@ from quorate.chaos.virtual.feature_subjects import (
     TopicsSubject,
 )
 from quorate.chaos.virtual.group.subject import GroupSubject
+from quorate.chaos.virtual.levels.subject import LevelsSubject
 from quorate.chaos.virtual.liveness.subject import LivenessSubject
 from quorate.chaos.virtual.mixed.subject import MixedSubject
 from quorate.chaos.virtual.overload.subject import OverloadSubject
@@ -37,6 +38,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     SharingSubject.name: SharingSubject,
     StoresSubject.name: StoresSubject,
     PartitionsSubject.name: PartitionsSubject,
+    LevelsSubject.name: LevelsSubject,
     AgentsSubject.name: AgentsSubject,
     MessagesSubject.name: MessagesSubject,
     RunsSubject.name: RunsSubject,

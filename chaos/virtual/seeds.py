@@ -78,9 +78,12 @@ class BatchOptions:
             options = routine.draw_options(seed, hosts=self.hosts)
         else:
             kinds = subject_of(subject).kinds
-            if self.hosts is not None:
-                more = {"hosts": self.hosts} | more
-                kinds = possible(kinds, self.hosts)
+            hosts = self.hosts
+            if hosts is None and subject == "levels":
+                hosts = (3, 5, 1, 3, 5)[seed % 5]
+            if hosts is not None:
+                more = {"hosts": hosts} | more
+                kinds = possible(kinds, hosts)
             more.setdefault("kinds", kinds)
             options = draw(seed, (subject,), **more)
         if partitions.PARTITIONS in options.subjects:
