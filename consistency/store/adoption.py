@@ -9,11 +9,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from quorate.consistency.replica.states import GROUP
+from quorate.consistency.replica.states import GROUP, RegisterEntry, RegisterState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.owner_choice import first_answer
 from quorate.consistency.store.rpc import NO_PAST, StoreRpc
-from quorate.consistency.store.visible_state import NOTHING, REGISTER, View
+from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, view_of
 from quorate.core.errors import CompareFailed, Unavailable
 
 OWNER_WAIT_S: Final = 0.5
@@ -28,32 +29,40 @@ def may_be_weak_elsewhere(core: Keyspace, key: str) -> bool:
     plane = core.plane
     if plane.forwarded.last(core.name, key).owner or plane.replica.read(core.name, key):
         return True
-    announcements = plane.replica.announcements
-    return any(announcements.may_have_keys(owner, core.name) for owner in core.homes(key))
+    may_have_keys = plane.replica.announcements.may_have_keys
+    return any(
+        may_have_keys(host, core.name) for host in filter(plane.context.is_up, core.homes(key))
+    )
 
 
 async def ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float) -> View:
     """Return the newest view of a key that this host does not own.
 
-    The result is `NOTHING` if no owner answers in time, because a strong call needs only a
-    majority. This host's copy counts only while it has an update that an owner may lack. Any other
-    copy may be older than a delete whose tombstone has been collected.
+    A strong call needs only a majority. If no owner answers in time, the result is therefore this
+    host's own recent write, or `NOTHING`. This host's copy counts only while it has an update that
+    an owner may lack. Any other copy may be older than a delete whose tombstone has been collected.
     """
     plane = core.plane
     own = core.view(key) if core.after_own_update(key, NO_PAST).vector else NOTHING
+    past = NO_PAST
+    write = plane.forwarded.last(core.name, key)
+    if write.version.stamp > core.floor(key):
+        past = Past({write.version.actor: write.version.seq})
+    level = "session" if past.vector else "local"
     limit = plane.clock.monotonic() + min(OWNER_WAIT_S, plane.left(until) * OWNER_WAIT_RATIO)
     with suppress(Unavailable):
         view, index = await first_answer(
             plane,
             core.reachable_owners(key),
-            lambda owner: rpc.read(core, owner, key, "local", NO_PAST, plane.left(limit)),
+            lambda owner: rpc.read(core, owner, key, level, past, plane.left(limit)),
         )
         if not is_weak(view) and view.stamp > core.floor(key):
             # That strong write may be the adoption of a weak write which the caller must see.
             await plane.notification.until(lambda: plane.strong.applied_index >= index, limit)
-        if view.stamp >= own.stamp:
-            return view
-    return own
+        return view if view.stamp >= own.stamp else own
+    if write.version.stamp <= own.stamp:
+        return own
+    return view_of(RegisterState([RegisterEntry(*write.version, write.value)], {}))
 
 
 def is_weak(view: View) -> bool:

@@ -225,7 +225,8 @@ class StoreRpc:
         past = NO_PAST if wanted.session is None else wanted.session.past
         past = core.after_own_update(key, past)
         # The owner may lack this host's last write of the key, and its clock may be behind.
-        floor = max(past.stamp, core.floor(key), plane.forwarded.last(core.name, key).stamp)
+        forwarded = plane.forwarded.last(core.name, key)
+        floor = max(past.stamp, core.floor(key), forwarded.version.stamp)
         if call[0] == "op":
             call = [*call[:3], packed(call[3])]
         owners = list(filter(plane.is_member, core.homes(key)))
@@ -282,8 +283,9 @@ class StoreRpc:
                 if self._draining:
                     plane.notification.notify()
             receipt = self.receipt(answer, wanted)
-            forwarded = ForwardedWrite(peer, receipt.version.stamp, call == ["put", None])
-            plane.forwarded.add(core.name, key, forwarded)
+            if call[0] == "put":
+                write = ForwardedWrite(peer, receipt.version, call[1], receipt.durable)
+                plane.forwarded.add(core.name, key, write)
             return receipt
         if refusal is not None:
             return await fail_soon(plane.group.own_loop.create_future(), refusal)

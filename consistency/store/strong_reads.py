@@ -24,20 +24,20 @@ class StrongReads:
         self._core = core
         self._forward = forward
         self._plane = core.plane
-        self._is_checking = False
+        self._is_looking = False
         """Whether an owner is being asked for a value that a linearizable read has hidden."""
 
     async def linearizable(self, key: str, until: float) -> View:
         """Read the last strong write, and warn if the key has a newer value."""
         core, plane = self._core, self._plane
-        self._check(key, "linearizable")
+        self._refuse_crdt_or_minority(key, "linearizable")
         record = await self._record(key, until)
         if core.name not in plane.shadowed.warned_reads:
             if core.is_home(key):
                 self._warn_if_hidden(key, None)
-            elif not self._is_checking and adoption.may_be_weak_elsewhere(core, key):
-                self._is_checking = True
-                plane.spawn(self._check_owner(key), "look for a hidden value")
+            elif not self._is_looking and adoption.may_be_weak_elsewhere(core, key):
+                self._is_looking = True
+                plane.spawn(self._look_for_hidden_value(key), "look for a hidden value")
         return strong_view(record)
 
     async def latest(self, key: str, until: float, *, needs_version: bool) -> View:
@@ -46,13 +46,15 @@ class StrongReads:
         With `needs_version`, the result has a version that `cas` accepts.
         """
         core = self._core
-        self._check(key, "latest")
+        self._refuse_crdt_or_minority(key, "latest")
         if adoption.may_be_weak_elsewhere(core, key):
-            record, remote = await asyncio.gather(self._record(key, until), self._ask(key, until))
+            record, remote = await asyncio.gather(
+                self._record(key, until), self._owner_view(key, until)
+            )
         else:
             record = await self._record(key, until)
             # An owner may have announced the store's first weak write meanwhile.
-            remote = None if core.is_home(key) else await self._ask(key, until)
+            remote = None if core.is_home(key) else await self._owner_view(key, until)
         if remote is not None:
             record = core.record(key)  # the owner may have been ahead of the first look
             if remote.type != REGISTER and remote.exists and record.value is None:
@@ -70,7 +72,7 @@ class StrongReads:
         assert newer.version is not None
         return newer._replace(version=newer.version._replace(seq=record.version))
 
-    def _check(self, key: str, level: str) -> None:
+    def _refuse_crdt_or_minority(self, key: str, level: str) -> None:
         if (state := self._core.crdt(key)) is not None:
             raise self._crdt_error(key, state.kind, level)
         self._core.refuse_without_majority(key)
@@ -88,15 +90,15 @@ class StrongReads:
         plane.strong_fresh_at = max(plane.strong_fresh_at, started)
         return record
 
-    async def _ask(self, key: str, until: float) -> View:
+    async def _owner_view(self, key: str, until: float) -> View:
         if not adoption.may_be_weak_elsewhere(self._core, key):
             return NOTHING
         return await adoption.ask_owner(self._core, self._forward, key, until)
 
-    async def _check_owner(self, key: str) -> None:
+    async def _look_for_hidden_value(self, key: str) -> None:
         with suppress(QuorateError):
-            self._warn_if_hidden(key, await self._ask(key, self._plane.until(None)))
-        self._is_checking = False
+            self._warn_if_hidden(key, await self._owner_view(key, self._plane.until(None)))
+        self._is_looking = False
 
     def _warn_if_hidden(self, key: str, remote: View | None) -> None:
         core = self._core

@@ -9,7 +9,7 @@ from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.visible_state import REGISTER, View
-from quorate.consistency.strong_plane import StrongRecord, StrongWrite
+from quorate.consistency.strong_plane import StrongRecord, StrongWrite, thing_of
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Siblings, WrongType
 
@@ -83,9 +83,13 @@ class StrongWrites:
         """
         core, plane = self._core, self._plane
         remote = await self._ask_owner(key, wanted)
-        if newer := adoption.newer_write(core, key, remote):
-            self._refuse_siblings(key, newer, "compared")
-            await adoption.adopt(core, key, newer, wanted.until)
+        if adoption.is_weak(remote or core.view(key)):
+            # A stale record could make a delete look as if it changed nothing.
+            await plane.strong.read(core.name, key, plane.left(wanted.until))
+            is_repeat = plane.group.once.is_done(thing_of(core.name, key), wanted.request_id)
+            if not is_repeat and (newer := adoption.newer_write(core, key, remote)):
+                self._refuse_siblings(key, newer, "compared")
+                await adoption.adopt(core, key, newer, wanted.until)
         floor, left_s = self._floor(key, wanted, remote), plane.left(wanted.until)
         version = await plane.strong.expected_version(core.name, key, version, left_s)
         return await plane.strong.put(
@@ -133,7 +137,7 @@ class StrongWrites:
     def _floor(self, key: str, wanted: UpdateRequest, view: View | None) -> int:
         """A strong write is later than all that this host and the session have seen of the key."""
         state = self._plane.replica.read(self._core.name, key)
-        forwarded = self._plane.forwarded.last(self._core.name, key)
+        forwarded = self._plane.forwarded.last(self._core.name, key).version
         return max(wanted.after.stamp, *(seen.stamp for seen in (state, view, forwarded) if seen))
 
     async def _ask_owner(self, key: str, wanted: UpdateRequest) -> View | None:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.consistency.replica.local_writes import Update
-from quorate.consistency.replica.states import GROUP, CrdtState
+from quorate.consistency.replica.states import GROUP, CrdtState, joined
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.levels import UpdateLevel
@@ -247,7 +247,13 @@ class Writes:
         if core.is_home(key):
             await self.caught_up(key, wanted.after, wanted.until)
         if not core.is_home(key):  # also if the key moved away during that wait
-            await self._forward.fetch(core, key, wanted.until, wanted.after)
+            past = wanted.after
+            write = self._plane.forwarded.last(core.name, key)
+            # Only a durable write on a reachable host is certain to arrive at the other owners.
+            if write.is_durable and self._plane.context.is_up(write.owner):
+                actor, seq, _ = write.version
+                past = past._replace(vector=joined(dict(past.vector), {actor: seq}))
+            await self._forward.fetch(core, key, wanted.until, past)
             await self.caught_up(key, wanted.after, wanted.until)
         if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
             return await self.make_here(key, made_before, wanted)

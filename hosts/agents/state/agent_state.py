@@ -9,6 +9,7 @@ from typing import Any, Final, Unpack, overload
 from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.store_views import Layer, persistent, shared
 from quorate.consistency.events.log import EventLog
+from quorate.consistency.store.adoption import is_weak
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from
@@ -244,8 +245,13 @@ class AgentState(PublicApi, TypedKeys):
         view = await self._reads.view(full, "latest", buffer, None, until)
         current = version_for_cas(view)
         present = current.seq if current is not None and view.exists else 0
-        if version != present:
+        strong = self._progress.core.record(full)
+        # A linearizable read shows the strong version, which is as good while the value is equal.
+        is_hidden = version == strong.version and view.exists and is_weak(view)
+        if version != present and not (is_hidden and view.value == strong.value):
             mismatch = f"{self._keys.what(full)} has version {present}, not {version}"
+            if is_hidden and version:
+                mismatch += " (a weak write is newer, which a linearizable read does not show)"
             raise CompareFailed(f"{mismatch}; nothing was written", present)
         return buffer.put_any_size(full, data, WriteSpec("strong"))
 

@@ -98,6 +98,8 @@ class Progress:
     """The owner that was last found up to date. It is asked first: a stale one costs a wait."""
     deleted: dict[str, DeletedValue] = field(default_factory=dict[str, DeletedValue])
     """The strong values that weaker deletes have hidden, and that are not freed yet."""
+    has_late_writes: bool = False
+    """Whether an owner is known to have writes that another host made for the agent."""
     is_closed: bool = False
 
     @property

@@ -46,7 +46,7 @@ out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 class StateReads:
     """The reads of one activation. `until`: the deadline in monotonic seconds."""
 
-    __slots__ = ("_core", "_plane", "_progress", "_reads", "_resolver", "_saw_weak", "_strong_keys")
+    __slots__ = ("_core", "_plane", "_progress", "_reads", "_resolver", "_strong_keys")
 
     def __init__(self, progress: Progress, resolver: CommitResolver, reads: Reads) -> None:
         self._progress = progress
@@ -54,15 +54,13 @@ class StateReads:
         self._reads = reads
         self._core = progress.core
         self._plane = progress.plane
-        self._saw_weak = False
-        """Whether an owner has shown a weak write. It may be a late write of a former host."""
         self._strong_keys: set[str] = set()
         """The keys for which an owner has shown no weak write."""
 
     @property
     def has_weak_writes(self) -> bool:
         """Whether the agent is known to have made a write that is not strong, on any host."""
-        return self._saw_weak or self._progress.mark != NO_TURN
+        return self._progress.has_late_writes or self._progress.mark != NO_TURN
 
     async def view(
         self,
@@ -136,7 +134,7 @@ class StateReads:
             return strong_view(core.record(key))
         view = await self._elsewhere(key, until)
         if view.version is not None and view.version.actor != GROUP:
-            self._saw_weak = True
+            progress.has_late_writes |= progress.mark == NO_TURN
             self._strong_keys.discard(key)
         elif level == "latest" and len(self._strong_keys) < STRONG_KEYS_MAX:
             self._strong_keys.add(key)
@@ -146,6 +144,8 @@ class StateReads:
         """Return whether the strong record is certain to be the key's newest write."""
         if not self.has_weak_writes:
             return True
+        if self._progress.has_late_writes:
+            return False
         # This host keeps every weak write of the activation.
         return key in self._strong_keys and not self._plane.replica.read(self._core.name, key)
 

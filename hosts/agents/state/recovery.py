@@ -35,6 +35,9 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 GATHER: Final = "agent.gather"
+LATE: Final = "agent.late"
+"""Tells an agent's host that is not an owner that another host has written the agent's state."""
+READERS_MAX: Final = 100_000
 BARRIER_S: Final = 1.0
 REPORTS_MAX: Final = 1000
 SYNC_AGAIN_S: Final = 1.0
@@ -58,10 +61,13 @@ class Recovery:
         self._rpc = RecoveryRpc(context, lambda: shared.request_handler.plane)
         self._reports: OrderedDict[tuple[str, int, int], RecoveryReport] = OrderedDict()
         """By (scope, the new epoch, the epoch of the reported turns)."""
+        self._readers: OrderedDict[str, str] = OrderedDict()
+        """Scope -> the host that last opened the state without owning it."""
         self._synced_at: dict[str, float] = {}
         self._tasks = TaskSet(context.group.own_loop, "agent state recovery")
         self._counts = dict.fromkeys(("recovered", "incomplete", "late", "joined_keys"), 0)
         context.group.requests.handle(GATHER, self._on_gather)
+        context.group.requests.handle(LATE, self._on_late)
         shared.when_opened(self._listen)
 
     # --- before the first turn --------------------------------------------------------------------
@@ -177,9 +183,9 @@ class Recovery:
             raise NotCommitted(f"host {owner!r} sent a malformed reply to {GATHER}") from error
 
     def _on_gather(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self._tasks.spawn(self._answer_gather(args, reply))
+        self._tasks.spawn(self._answer_gather(peer, args, reply))
 
-    async def _answer_gather(self, args: list[Any], reply: Reply) -> None:
+    async def _answer_gather(self, peer: str, args: list[Any], reply: Reply) -> None:
         try:
             (scope,) = args
             until = self._context.group.clock.monotonic() + BARRIER_S
@@ -189,6 +195,9 @@ class Recovery:
             core.refuse_orphaned(f"{scope}/")
             await self.gather(str(scope), until)
             found = find_last(core.plane, str(scope))
+            self._readers[str(scope)] = peer
+            if len(self._readers) > READERS_MAX:
+                self._readers.popitem(last=False)
             reply([list(found.mark), found.actor, found.seq])
         except QuorateError as error:
             reply(error)
@@ -206,6 +215,8 @@ class Recovery:
         at = key.find(_MARK)
         if at < 0:
             return
+        if key[:at] in self._readers:
+            self._tell_reader(key[:at], [entry_at(self._shared.core.plane, key)])
         progress = self._shared.open_here.get(key[:at])
         if progress is None or progress.is_writing:
             return
@@ -216,13 +227,27 @@ class Recovery:
     def _on_conflict(self, conflict: Conflict) -> None:
         """Check a turn marker that arrived concurrently with a local one."""
         scope, found, _ = conflict.key.partition(_MARK)
+        entries: Iterable[RegisterEntry | None] = (conflict.winner, *conflict.losers)
+        if found and scope in self._readers:
+            self._tell_reader(scope, entries)
         progress = self._shared.open_here.get(scope) if found else None
         if progress is None:
             return
-        entries: Iterable[RegisterEntry | None] = (conflict.winner, *conflict.losers)
         for entry in entries:
             if entry is not None and entry.actor != progress.plane.replica.actor:
                 self._late(progress, entry)
+
+    def _tell_reader(self, scope: str, markers: Iterable[RegisterEntry | None]) -> None:
+        """Make the agent's host ask the owners again if another host has written a marker."""
+        actors = self._shared.core.plane.replica.actors
+        if any(marker and actors.get(marker.actor) != self._readers[scope] for marker in markers):
+            self._context.group.requests.notify(self._readers.pop(scope), LATE, [scope])
+
+    def _on_late(self, peer: str, scopes: list[Any], reply: Reply) -> None:
+        for scope in scopes:
+            if progress := self._shared.open_here.get(str(scope)):
+                progress.has_late_writes = True
+        reply(None)
 
     def _late(self, progress: Progress, entry: RegisterEntry) -> None:
         mark, found = turn_mark(entry.value), progress.found

@@ -246,3 +246,96 @@ async def test_a_read_goes_ahead_without_silent_owners_after_half_a_second():
         assert await stores[reader].get(key) == "strong"
         assert 0.4 < now() - started < 0.6
         cluster.world.network.heal()
+
+
+def delay(cluster, seconds, applies):
+    for (source, target), link in cluster.world.network.links.items():
+        if applies(source, target):
+            link.fault.slow_s = seconds
+
+
+async def distant_host(cluster):
+    """Return the leader, another host, and a key that neither of them owns."""
+    leader = (await cluster.leader()).id
+    caller = min(set(cluster.hosts) - {leader})
+    return leader, caller, key_owned(cluster, not_by=caller + leader)
+
+
+async def own_write_with_distant_owners(timeout):
+    async with running(5, consistency="strong") as (cluster, stores):
+        leader, caller, key = await distant_host(cluster)
+        store = stores[caller]
+        await store.put(key, [1])
+        delay(cluster, 0.3, lambda *ends: caller in ends and leader not in ends)
+        await store.put(key, [1, 2], **EVENTUAL)
+        await store.update(key, lambda items: [*items, 3], timeout=timeout)
+        assert await store.get(key) == [1, 2, 3]
+        await store.delete(key, **EVENTUAL)
+        assert await store.get(key, timeout=timeout) is None
+        await store.put(key, [4], **EVENTUAL)
+        await store.update(key, lambda items: [*items, 5], timeout=timeout)
+        assert await store.get(key) == [4, 5]
+
+
+@pytest.mark.parametrize("timeout", [0.3, None])
+def test_a_host_that_goes_ahead_without_an_owner_keeps_its_own_write(timeout):
+    run_scenario(own_write_with_distant_owners(timeout))
+
+
+@pytest.mark.parametrize("level", ["strong", "eventual"])
+async def test_an_owner_that_lacks_the_callers_write_is_not_believed(level):
+    async with running(5, consistency="strong") as (cluster, stores):
+        _, caller, key = await distant_host(cluster)
+        store = stores[caller]
+        (owner,) = (await store.put(key, [1], **EVENTUAL)).replicas
+        await pass_time(0.1)
+        delay(cluster, 0.6, lambda source, target: source == owner and target != caller)
+        assert (await store.put(key, [1, 2], **EVENTUAL)).replicas == (owner,)
+        delay(cluster, 0.4, lambda source, target: (source, target) == (owner, caller))
+        await store.update(key, lambda items: [*items, 3], consistency=level)
+        await pass_time(3)
+        assert await store.get(key) == [1, 2, 3]
+
+
+async def test_a_cas_on_a_lagging_follower_sees_a_weak_delete():
+    async with running(3, consistency="strong") as (cluster, stores):
+        leader = (await cluster.leader()).id
+        writer, lagging = sorted(set(stores) - {leader})
+        delay(cluster, 0.1, lambda *ends: ends == (leader, lagging))
+
+        async def put_and_delete(key):
+            receipt = await stores[writer].put(key, 1)
+            await stores[writer].delete(key, **EVENTUAL)
+            await pass_time(0.02)
+            return receipt.version.seq
+
+        await put_and_delete("claimed")
+        await stores[lagging].cas("claimed", 2, version=0)
+        stale = await put_and_delete("swapped")
+        with pytest.raises(CompareFailed):
+            await stores[lagging].cas("swapped", 2, version=stale)
+
+
+async def test_a_repeated_cas_returns_its_first_result_although_the_key_has_siblings():
+    async with running(3, resolver="siblings") as (cluster, stores):
+        first = await stores["b"].cas("k", 1, version=0, request_id="once")
+        await isolate(cluster, "c")
+        for name in "ac":
+            await stores[name].put("k", name)
+        await rejoin(cluster)
+        assert (
+            await stores["b"].cas("k", 1, version=0, request_id="once")
+        ).version == first.version
+
+
+async def test_an_owner_that_is_down_causes_no_requests_to_the_others():
+    async with running(5, consistency="strong") as (cluster, stores):
+        key = key_owned(cluster, not_by="a")
+        await stores["a"].put(key, 1)
+        await cluster.kill(owners(cluster, key)[0])
+        await cluster.kill("a")
+        host = await cluster.restart("a")
+        store = host.store("s", consistency="strong")
+        await pass_time(3)
+        assert await store.get(key) == 1
+        assert owner_reads(host) == 0

@@ -8,8 +8,10 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.state.recovery import Recovery
 from tests.combined.levels.test_adoption import HIDDEN
-from tests.scenarios import FAST
+from tests.consistency.store.sides import pass_time, rejoin
+from tests.scenarios import FAST, run_scenario
 
 
 class Account(quorate.Agent):
@@ -25,6 +27,9 @@ class Account(quorate.Agent):
 
     async def get(self, key, level=None):
         return await self.state.get(key, level=level)
+
+    async def strong_version(self, key):
+        return (await self.state.get_entry(key, level="linearizable")).version.seq
 
     async def swap(self, key, value, version):
         try:
@@ -48,12 +53,12 @@ class Account(quorate.Agent):
 
 
 @asynccontextmanager
-async def started(size):
+async def started(size, **options):
     async with VirtualCluster.local(size, **FAST) as cluster:
         for host in cluster.hosts.values():
             host.agents.register(Account)
             await host.agents.ready()
-        yield cluster, await cluster.hosts["a"].agents.start(Account, "account")
+        yield cluster, await cluster.hosts["a"].agents.start(Account, "account", **options)
 
 
 async def move_to_non_owner(cluster, account):
@@ -120,3 +125,48 @@ async def test_numbered_pages_of_a_strong_log_include_the_other_events():
         assert await account.read(from_=3, to=9) == await account.read(after=2) == ["d"]
         assert await account.read(level="linearizable") == ["1", "2"]
         assert await account.append_if_unchanged("3") == 3
+
+
+async def test_the_version_of_a_linearizable_read_matches_while_the_value_is_equal():
+    async with started(1) as (_, account):
+        await account.put("k", 1)
+        await account.put("k", 1, "eventual")
+        assert await account.swap("k", 2, await account.strong_version("k"))
+        await account.put("k", 3, "eventual")
+        assert not await account.swap("k", 4, await account.strong_version("k"))
+
+
+async def late_write_reaches_a_non_owner(partition, has_weak_state):
+    async with started(5, partition=partition) as (cluster, account):
+        await pass_time(4)
+        await account.put("balance", "strong")
+        if has_weak_state:
+            await account.put("seen", "noon", "eventual")
+        owners = await account.owners()
+        former = owners[0]
+        target = min(set(cluster.hosts) - set(owners))
+        agents = cluster.hosts[target].agents
+        await agents.move("account", former)
+        inside = cluster.hosts[former].agents.get("account")
+        await inside.get("balance")
+        network = cluster.world.network
+        network.block_all(network.of(former), 0)
+        await pass_time(0.01)
+        await inside.put("balance", "late", "eventual")
+        await pass_time(12)
+        await agents.move("account", target)
+        assert await agents.get("account").get("balance") == "strong"
+        await rejoin(cluster)
+        assert await agents.get("account").get("balance") == "late", "the merge is not read"
+
+
+@pytest.mark.parametrize("has_weak_state", [False, True])
+@pytest.mark.parametrize("partition", ["pause_minority", "split_brain"])
+def test_a_strong_read_on_a_non_owner_sees_late_writes(partition, has_weak_state):
+    run_scenario(late_write_reaches_a_non_owner(partition, has_weak_state))
+
+
+def test_an_owner_that_does_not_report_late_writes_is_caught(monkeypatch):
+    monkeypatch.setattr(Recovery, "_tell_reader", lambda *args: None)
+    with pytest.raises(AssertionError, match="the merge is not read"):
+        run_scenario(late_write_reaches_a_non_owner("pause_minority", False))
