@@ -9,13 +9,13 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from quorate.consistency.replica.states import GROUP, RegisterEntry, RegisterState
+from quorate.consistency.replica.states import GROUP, RegisterEntry, RegisterState, Vector, joined
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.owner_choice import first_answer
 from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, view_of
-from quorate.core.errors import CompareFailed, Unavailable
+from quorate.core.errors import CompareFailed, StaleReplica, Unavailable
 
 OWNER_WAIT_S: Final = 0.5
 OWNER_WAIT_RATIO: Final = 0.25
@@ -35,22 +35,46 @@ def may_be_weak_elsewhere(core: Keyspace, key: str) -> bool:
     )
 
 
-async def ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float) -> View:
-    """Return the newest view of a key that this host does not own.
+async def owner_view(
+    core: Keyspace, rpc: StoreRpc, key: str, until: float, after: Past = NO_PAST
+) -> View | None:
+    """Return the newest view of a key that this host does not own, or None on an owner.
 
-    A strong call needs only a majority. If no owner answers in time, the result is therefore this
-    host's own recent write, or `NOTHING`. This host's copy counts only while it has an update that
-    an owner may lack. Any other copy may be older than a delete whose tombstone has been collected.
+    The view, or this owner's replica, includes the session's updates in `after`. Those of
+    unreachable hosts are excepted, because a strong call needs only a majority.
+
+    Raises:
+        StaleReplica: The session's updates did not arrive by the deadline.
+    """
+    plane = core.plane
+    needed: Vector = {}
+    for actor, seq in after.vector.items():
+        writer = plane.replica.actors.get(actor, "")
+        if writer == plane.host_id or plane.context.is_up(writer):
+            needed[actor] = seq
+    if not core.is_home(key):
+        return await _ask_owner(core, rpc, key, until, needed)
+    if needed and not await plane.notification.until(lambda: core.covers(Past(needed)), until):
+        raise _session_error(core, key)
+    return None
+
+
+async def _ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float, needed: Vector) -> View:
+    """Return an owner's view or, if none answers in time, this host's own write or `NOTHING`.
+
+    This host's copy counts only while it has an update that an owner may lack. Any other copy may
+    be older than a delete whose tombstone has been collected.
     """
     plane = core.plane
     own = core.view(key) if core.after_own_update(key, NO_PAST).vector else NOTHING
-    past = NO_PAST
+    wait_s = min(OWNER_WAIT_S, plane.left(until) * OWNER_WAIT_RATIO)
+    limit = until if needed else plane.clock.monotonic() + wait_s
+    past = Past(needed)
     write = plane.forwarded.last(core.name, key)
     if write.version.stamp > core.floor(key):
-        past = Past({write.version.actor: write.version.seq})
+        past = Past(joined(needed, {write.version.actor: write.version.seq}))
     level = "session" if past.vector else "local"
-    limit = plane.clock.monotonic() + min(OWNER_WAIT_S, plane.left(until) * OWNER_WAIT_RATIO)
-    with suppress(Unavailable):
+    try:
         view, index = await first_answer(
             plane,
             core.reachable_owners(key),
@@ -60,9 +84,19 @@ async def ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float) -> Vi
             # That strong write may be the adoption of a weak write which the caller must see.
             await plane.notification.until(lambda: plane.strong.applied_index >= index, limit)
         return view if view.stamp >= own.stamp else own
+    except Unavailable:
+        if needed and core.reachable_owners(key):
+            raise _session_error(core, key) from None
     if write.version.stamp <= own.stamp:
         return own
     return view_of(RegisterState([RegisterEntry(*write.version, write.value)], {}))
+
+
+def _session_error(core: Keyspace, key: str) -> StaleReplica:
+    return StaleReplica(
+        f"{core.what(key)}: no owner had this session's earlier updates before the deadline; "
+        "nothing was changed"
+    )
 
 
 def is_weak(view: View) -> bool:
@@ -73,7 +107,7 @@ def is_weak(view: View) -> bool:
 def newer_write(core: Keyspace, key: str, remote: View | None) -> View | None:
     """Return the weak write that supersedes this host's strong record of the key, if any.
 
-    `remote` is the result of `ask_owner`, or None to use this host's replica.
+    `remote` is the result of `owner_view`.
     """
     if remote is None and core.plane.replica.read(core.name, key) is None:
         return None

@@ -76,12 +76,13 @@ class Reads:
 
         For `needs_version`, see `StrongReads.latest`.
         """
+        past = NO_PAST if session is None else session.past
         if level == "local":
             seen = await self._local(key, until)
         elif level in STRONG_READ_LEVELS:
             try:
                 if level == "latest":
-                    view = await self._strong.latest(key, until, needs_version=needs_version)
+                    view = await self._strong.latest(key, past, until, needs_version=needs_version)
                 else:
                     view = await self._strong.linearizable(key, until)
                 seen = ReadResult(view, self._plane.host_id)
@@ -92,7 +93,6 @@ class Reads:
         elif isinstance(level, Bounded):
             seen = await self._bounded(key, level, on_partition, until)
         else:
-            past = NO_PAST if session is None else session.past
             seen = await self._elsewhere_or_here(key, level, past, until)
         if session is not None:
             refuse_after_loss(self._plane, session)  # a loss may have been reported during the read

@@ -65,6 +65,14 @@ class ShadowedValues:
                 key,
             )
 
+    def report_missed(self, store: str, key: str, seen_stamp: float, written: StrongRecord) -> None:
+        """Report the writes that arrived between a strong update's read and its commit."""
+        state = self._plane.replica.read(store, key)
+        if isinstance(state, RegisterState):
+            missed = [entry for entry in state.entries if seen_stamp < entry.stamp <= written.stamp]
+            if missed:
+                self._report(store, key, written, missed, "hidden")
+
     def warn_of_read(self, store: str, what: str) -> None:
         """Log, once per store, that a linearizable read of `what` has hidden a newer value."""
         if store not in self.warned_reads:

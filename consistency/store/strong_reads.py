@@ -9,6 +9,7 @@ from typing import Final
 from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import StoreRpc
+from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, strong_view
 from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.errors import QuorateError, UsageError
@@ -40,25 +41,25 @@ class StrongReads:
                 plane.spawn(self._look_for_hidden_value(key), "look for a hidden value")
         return strong_view(record)
 
-    async def latest(self, key: str, until: float, *, needs_version: bool) -> View:
+    async def latest(self, key: str, after: Past, until: float, *, needs_version: bool) -> View:
         """Read the newest write of any level, and adopt it if it is weak.
 
-        With `needs_version`, the result has a version that `cas` accepts.
+        `after` is the session's past. With `needs_version`, `cas` accepts the result's version.
         """
         core = self._core
         self._refuse_crdt_or_minority(key, "latest")
-        if adoption.may_be_weak_elsewhere(core, key):
-            record, remote = await asyncio.gather(
-                self._record(key, until), self._owner_view(key, until)
-            )
+        if after.vector or adoption.may_be_weak_elsewhere(core, key):
+            asking = adoption.owner_view(core, self._forward, key, until, after)
+            _, remote = await asyncio.gather(self._record(key, until), asking)
+            record = core.record(key)  # the owner may have been ahead of the first look
         else:
             record = await self._record(key, until)
-            # An owner may have announced the store's first weak write meanwhile.
-            remote = None if core.is_home(key) else await self._owner_view(key, until)
-        if remote is not None:
-            record = core.record(key)  # the owner may have been ahead of the first look
-            if remote.type != REGISTER and remote.exists and record.value is None:
-                raise self._crdt_error(key, remote.type, "latest")
+            remote = None if core.is_home(key) else NOTHING
+            if adoption.may_be_weak_elsewhere(core, key):  # an owner has announced it meanwhile
+                remote = await adoption.owner_view(core, self._forward, key, until)
+                record = core.record(key)
+        if remote and remote.type != REGISTER and remote.exists and record.value is None:
+            raise self._crdt_error(key, remote.type, "latest")
         newer = adoption.newer_write(core, key, remote)
         if newer is None:
             return strong_view(record)
@@ -90,14 +91,12 @@ class StrongReads:
         plane.strong_fresh_at = max(plane.strong_fresh_at, started)
         return record
 
-    async def _owner_view(self, key: str, until: float) -> View:
-        if not adoption.may_be_weak_elsewhere(self._core, key):
-            return NOTHING
-        return await adoption.ask_owner(self._core, self._forward, key, until)
-
     async def _look_for_hidden_value(self, key: str) -> None:
         with suppress(QuorateError):
-            self._warn_if_hidden(key, await self._owner_view(key, self._plane.until(None)))
+            until = self._plane.until(None)
+            self._warn_if_hidden(
+                key, await adoption.owner_view(self._core, self._forward, key, until)
+            )
         self._is_looking = False
 
     def _warn_if_hidden(self, key: str, remote: View | None) -> None:

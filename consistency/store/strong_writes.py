@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
-from quorate.consistency.store.rpc import StoreRpc
+from quorate.consistency.store.rpc import NO_PAST, StoreRpc
+from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import REGISTER, View
 from quorate.consistency.strong_plane import StrongRecord, StrongWrite, thing_of
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Siblings, WrongType
+from quorate.core.machine.limits import IDS_MAX
 
 
 class StrongWrites:
@@ -27,7 +30,7 @@ class StrongWrites:
         core, plane = self._core, self._plane
         remote = None
         if core.record(key).value is None:  # it could be a CRDT
-            remote = await self._ask_owner(key, wanted)
+            remote = await self._owner_view(key, wanted.until, NO_PAST)
         return await plane.strong.put(
             core.name,
             key,
@@ -47,11 +50,14 @@ class StrongWrites:
             core.refuse_crdt(key, "a strong update")
             remote = None
         else:
-            remote = await self._ask_owner(key, wanted)
+            after = NO_PAST if wanted.start_from == "strong" else wanted.after
+            remote = await self._owner_view(key, wanted.until, after)
         ignored, result = None, b""
+        seen_stamp = math.inf
 
         def change(value: bytes | None) -> bytes:
-            nonlocal ignored, result
+            nonlocal ignored, result, seen_stamp
+            seen_stamp = max(core.floor(key), self._floor(key, wanted, remote))
             newer = adoption.newer_write(core, key, remote)
             if wanted.start_from == "strong":
                 ignored = newer if newer and (newer.conflict or newer.value != value) else None
@@ -69,9 +75,10 @@ class StrongWrites:
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
         )
+        written = StrongRecord(write.stamp, result, write.version)
         if ignored is not None and ignored.stamp <= write.stamp:  # a repeated request hides nothing
-            written = StrongRecord(write.stamp, result, write.version)
             plane.shadowed.report_ignored(core.name, key, ignored, written)
+        plane.shadowed.report_missed(core.name, key, seen_stamp, written)
         return write
 
     async def cas(
@@ -82,7 +89,7 @@ class StrongWrites:
         Raises `Refused`.
         """
         core, plane = self._core, self._plane
-        remote = await self._ask_owner(key, wanted)
+        remote = await self._owner_view(key, wanted.until, wanted.after)
         if adoption.is_weak(remote or core.view(key)):
             # A stale record could make a delete look as if it changed nothing.
             await plane.strong.read(core.name, key, plane.left(wanted.until))
@@ -90,9 +97,12 @@ class StrongWrites:
             if not is_repeat and (newer := adoption.newer_write(core, key, remote)):
                 self._refuse_siblings(key, newer, "compared")
                 await adoption.adopt(core, key, newer, wanted.until)
+                # The caller cannot know the new version, but a weak write's `seq` may equal it.
+                version = version and IDS_MAX
         floor, left_s = self._floor(key, wanted, remote), plane.left(wanted.until)
         version = await plane.strong.expected_version(core.name, key, version, left_s)
-        return await plane.strong.put(
+        seen_stamp = max(core.floor(key), floor)
+        write = await plane.strong.put(
             core.name,
             key,
             value,
@@ -101,6 +111,9 @@ class StrongWrites:
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
         )
+        written = StrongRecord(write.stamp, value, write.version)
+        plane.shadowed.report_missed(core.name, key, seen_stamp, written)
+        return write
 
     async def promote(self, key: str, wanted: UpdateRequest) -> StrongWrite:
         """Write what a local read shows, unless the group has something newer."""
@@ -140,13 +153,11 @@ class StrongWrites:
         forwarded = self._plane.forwarded.last(self._core.name, key).version
         return max(wanted.after.stamp, *(seen.stamp for seen in (state, view, forwarded) if seen))
 
-    async def _ask_owner(self, key: str, wanted: UpdateRequest) -> View | None:
-        """Return an owner's view, or None on an owner. Raises `WrongType` for a CRDT."""
+    async def _owner_view(self, key: str, until: float, after: Past) -> View | None:
+        """Return `adoption.owner_view`. Raises `WrongType` if the owner has a CRDT."""
         core = self._core
-        if core.is_home(key):
-            return None
-        view = await adoption.ask_owner(core, self._forward, key, wanted.until)
-        if view.type != REGISTER and view.exists and core.record(key).value is None:
+        view = await adoption.owner_view(core, self._forward, key, until, after)
+        if view and view.type != REGISTER and view.exists and core.record(key).value is None:
             raise WrongType(
                 f"{core.what(key)} is a {view.type}: strong writes are for plain values; use its "
                 "typed handle"

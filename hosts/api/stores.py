@@ -269,7 +269,7 @@ async def list_keys(call: Call, request: ListKeys) -> dict[str, Any]:
 class GetKey(OneKey):
     level: Annotated[
         Literal["latest", "linearizable", "session", "local"] | None,
-        "Defaults to the store's read level",
+        "Defaults to session with a token, and otherwise to local",
     ] = None
     staleness_ms: Annotated[Positive | None, "Maximum staleness of the value, in milliseconds"] = (
         None
@@ -337,7 +337,7 @@ async def get(call: Call, request: GetKey) -> dict[str, Any]:
 
 class WriteKey(OneKey, kw_only=True):
     consistency: Annotated[
-        Consistency | None, "Defaults to the store's consistency level", QUERY
+        Consistency | None, "Defaults to eventual, however programs open the store", QUERY
     ] = None
     wait_for: Annotated[
         Positive | None, "Respond once this many hosts have the write on disk", QUERY

@@ -295,7 +295,9 @@ class Inbox:
                 self._outbox.add(host, [wire.REPLY, id_, body, degraded])
                 return
             except QuorateError as error:
-                error.outcome = "applied"  # the turn has committed; only the result is missing
+                # A turn with writes has checked the encoding, but not the caller's size limit.
+                if isinstance(error, LimitExceeded):
+                    error.outcome = "applied"
                 value = error
         assert isinstance(value, BaseException)
         # MOVED makes the caller send again, which is safe only if the method never started.

@@ -9,7 +9,7 @@ import pytest
 from quorate import CompareFailed, Siblings, StorageFull, UsageError, semantic_merge
 from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.strong_plane import StrongPlane
-from tests.consistency.store.sides import isolate, key_owned, pass_time, rejoin, running
+from tests.consistency.store.sides import feed, isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
 
 EVENTUAL = {"consistency": "eventual"}
@@ -339,3 +339,62 @@ async def test_an_owner_that_is_down_causes_no_requests_to_the_others():
         await pass_time(3)
         assert await store.get(key) == 1
         assert owner_reads(host) == 0
+
+
+async def test_the_sequence_number_of_a_weak_write_is_no_version_for_cas():
+    async with running(1) as (_, stores):
+        store = stores["a"]
+        await store.put("tea", 100)
+        stale = await store.get_entry("tea")
+        await store.put("tea", 200)
+        with pytest.raises(CompareFailed):
+            await store.cas("tea", 101, version=stale.version.seq)
+        assert await store.get("tea") == 200
+
+
+@pytest.mark.parametrize("call", ["update", "claim", "get"])
+@pytest.mark.parametrize("size", [3, 5])
+async def test_a_strong_call_in_a_session_sees_the_write_from_another_host(size, call):
+    async with running(size, consistency="strong") as (cluster, stores):
+        leader = (await cluster.leader()).id
+        writer = min(set(stores) - {leader})
+        key = key_owned(cluster, by=writer, not_by=leader * (size > 3))
+        delay(cluster, 0.7, lambda source, target: source == writer)
+        session = cluster.hosts[writer].session()
+        await stores[writer].put(key, 100, consistency="session", session=session)
+        store, session = stores[leader], cluster.hosts[leader].session(session.token)
+        if call == "update":
+            await store.update(key, lambda count: count - 1, default=0, session=session)
+            assert await store.get(key) == 99
+        elif call == "claim":
+            with pytest.raises(CompareFailed):
+                await store.cas(key, 1, version=0, session=session)
+        else:
+            assert await store.get(key, level="latest", session=session) == 100
+
+
+async def test_a_session_whose_write_is_on_a_dead_host_still_updates_strongly():
+    async with running(3, consistency="strong") as (cluster, stores):
+        session = cluster.hosts["c"].session()
+        await stores["c"].put("other", 0, consistency="session", session=session)
+        await isolate(cluster, "c")
+        await stores["c"].put("other", 1, consistency="session", session=session)
+        session = cluster.hosts["a"].session(session.token)
+        await stores["a"].update("k", lambda count: count + 1, default=0, session=session)
+        assert await stores["a"].get("k") == 1
+
+
+async def test_a_write_that_arrives_during_a_strong_update_is_on_the_conflict_feed():
+    async with running(3, consistency="strong") as (cluster, stores):
+        leader = (await cluster.leader()).id
+        writer, updater = sorted(set(stores) - {leader})
+        await stores[updater].put("k", 10)
+        delay(cluster, 0.02, lambda *ends: leader in ends or ends == (writer, updater))
+        await stores[writer].put("k", 100, **EVENTUAL)
+        await stores[updater].update("k", lambda count: count - 1)
+        assert [(entry.winner, entry.losers) for entry in await feed(stores[updater])] == [
+            (9, [100])
+        ]
+        await stores[updater].put("k", 20, **EVENTUAL)
+        await stores[updater].update("k", lambda count: count - 1)
+        assert len(await feed(stores[updater])) == 1
