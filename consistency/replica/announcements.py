@@ -6,6 +6,7 @@ not ask this host.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 from zlib import crc32
@@ -16,6 +17,11 @@ from quorate.consistency.replica.states import Vector
 
 REPEAT_TICKS = 20
 """An unchanged progress report is repeated after this many ticks."""
+
+
+def _checksum(store: str) -> int:
+    """Return a short stand-in for a store's name. A collision costs only a needless request."""
+    return crc32(store.encode())
 
 
 @dataclass(eq=False, repr=False)
@@ -29,18 +35,17 @@ class Announcements:
         self._announced: dict[str, tuple[Any, int]] = {}
         self._ticks = 0
         self._is_due = False
-        self._sent_stores: dict[str, set[int]] = {}
-        """By peer, the part of `_used_stores` that it has been sent since the last `hello`."""
+        stores = self.replica.key_states.stores
+        self._used_stores = [_checksum(name) for name in stores if stores[name].has_had_keys]
+        """The stores that have had keys here. The list only grows."""
+        self._sent_stores: dict[str, int] = {}
+        """By peer, how many of `_used_stores` it has been sent since the last `hello`."""
         self._stores_of: dict[str, set[int]] = {}
         """By peer, its `_used_stores`. A peer of an earlier release has no entry."""
 
-    def _used_stores(self) -> set[int]:
-        """Return checksums of the stores that have had keys here. A collision costs only time."""
-        stores = self.replica.key_states.stores
-        return {crc32(name.encode()) for name in stores if stores[name].has_had_keys}
-
-    def on_first_key(self) -> None:
-        """Announce a store's first key before its update is acknowledged."""
+    def on_first_key(self, store: str) -> None:
+        """Announce a store's first key without waiting for the next tick."""
+        self._used_stores.append(_checksum(store))
         if not self.replica.key_owners.everywhere and not self._is_due:
             self._is_due = True
             self.replica.scheduler.call_soon(self.tell)
@@ -52,10 +57,10 @@ class Announcements:
         elif is_hello or peer in self._stores_of:
             self._stores_of.setdefault(peer, set()).update(checksums or ())
 
-    def may_have_keys(self, peer: str, store: str) -> bool:
-        """Return False if `peer` has announced its stores, and `store` is not among them."""
-        checksums = self._stores_of.get(peer)
-        return checksums is None or crc32(store.encode()) in checksums
+    def with_keys(self, peers: Iterable[str], store: str) -> list[str]:
+        """Return the `peers` that have announced `store`, or that announce no stores at all."""
+        checksum, announced = _checksum(store), self._stores_of
+        return [peer for peer in peers if peer not in announced or checksum in announced[peer]]
 
     def heads(self) -> Vector:
         """Return the last sequence number of each of this host's actors."""
@@ -68,7 +73,6 @@ class Announcements:
     def greet(self, peer: str, *, reply: bool = False) -> None:
         """Send this host's identity and progress to `peer`."""
         self._announced.pop(peer, None)
-        stores = self._used_stores()
         parts = message(
             "hello",
             h=self.heads(),
@@ -79,9 +83,10 @@ class Announcements:
             r=reply,
             e=self.replica.key_owners.epoch,
             w=self.replica.hlc.times_ms(),
-            u=sorted(stores),
+            u=self._used_stores[:],
         )
-        self._sent_stores[peer] = stores if self.replica.send(peer, parts, False) else set()
+        is_sent = self.replica.send(peer, parts, False)
+        self._sent_stores[peer] = len(self._used_stores) if is_sent else 0
 
     def tell(self, *, now: bool = False) -> None:
         """Report progress to each peer whose last report is outdated, or to all peers if `now`."""
@@ -92,14 +97,13 @@ class Announcements:
         own_ms, wall_ms = times_ms = self.replica.hlc.times_ms()
         # changes when the wall clock is set
         jumped = round((wall_ms - own_ms) / self._drift_max_ms)
-        stores = self._used_stores()
-        notification = epoch, vector, heads, jumped, stores
+        notification = epoch, vector, heads, jumped, len(self._used_stores)
         for peer in self.replica.key_owners.others():
             announced, at = self._announced.get(peer, (None, 0))
             if announced == notification and not now and self._ticks - at < REPEAT_TICKS:
                 continue
-            unsent = sorted(stores.difference(self._sent_stores.get(peer, ())))
+            unsent = self._used_stores[self._sent_stores.get(peer, 0) :]
             report = message("know", e=epoch, v=vector, h=heads, w=times_ms, u=unsent)
             if self.replica.send(peer, report, False):
                 self._announced[peer] = (notification, self._ticks)
-                self._sent_stores[peer] = stores
+                self._sent_stores[peer] = len(self._used_stores)

@@ -65,7 +65,7 @@ class StateMerger:
         self.missing: Callable[[int, int], frozenset[int]] = lambda partition, replicas: frozenset()
         self.pinned: Callable[[str, str], bool] = lambda store, key: False
         """Whether a key's tombstone must be kept because it hides a strong value."""
-        self.on_first_key: Callable[[], None] = lambda: None
+        self.on_first_key: Callable[[str], None] = lambda store: None
         """Called when a store gets its first key on this host."""
         self.changes = 0
 
@@ -122,7 +122,7 @@ class StateMerger:
             held.order.on_new(key)
             if not held.has_had_keys:
                 held.has_had_keys = True
-                self.on_first_key()
+                self.on_first_key(held.definition.name)
         elif key in held.order.dead:
             held.order.on_back(key)
         held.states[key] = state

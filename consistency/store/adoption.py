@@ -24,15 +24,16 @@ OWNER_WAIT_RATIO: Final = 0.25
 
 def may_be_weak_elsewhere(core: Keyspace, key: str) -> bool:
     """Return whether this host does not own the key, and the key may have a weak write."""
-    if core.is_home(key):
+    if core.whole:
         return False
     plane = core.plane
     if plane.forwarded.last(core.name, key).owner or plane.replica.read(core.name, key):
-        return True
-    may_have_keys = plane.replica.announcements.may_have_keys
-    return any(
-        may_have_keys(host, core.name) for host in filter(plane.context.is_up, core.homes(key))
-    )
+        return not core.is_home(key)
+    # The owners are computed last, because a store with only strong writes never needs them.
+    peers = plane.replica.announcements.with_keys(plane.replica.others(), core.name)
+    if not peers or core.is_home(key):
+        return False
+    return any(owner in peers and plane.context.is_up(owner) for owner in core.homes(key))
 
 
 async def owner_view(

@@ -10,7 +10,7 @@ from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, strong_view
+from quorate.consistency.store.visible_state import REGISTER, View, strong_view
 from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.errors import QuorateError, UsageError
 
@@ -54,7 +54,7 @@ class StrongReads:
             record = core.record(key)  # the owner may have been ahead of the first look
         else:
             record = await self._record(key, until)
-            remote = None if core.is_home(key) else NOTHING
+            remote = None
             if adoption.may_be_weak_elsewhere(core, key):  # an owner has announced it meanwhile
                 remote = await adoption.owner_view(core, self._forward, key, until)
                 record = core.record(key)
