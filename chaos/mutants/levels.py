@@ -13,7 +13,7 @@ from quorate.hosts.agents.state.options import read_level
 strong_put = StrongPlane.put
 
 
-def reads_only_strong(reads: StrongReads, key: str, until: float, **_: object) -> Any:
+def reads_only_strong(reads: StrongReads, key: str, after: object, until: float, **_: bool) -> Any:
     """The default read of a strong store ignores weak writes."""
     return reads.linearizable(key, until)
 

@@ -95,6 +95,7 @@ class Announcements:
         epoch = self.replica.key_owners.epoch
         vector, heads = dict(self.replica.progress.applied), self.heads()
         own_ms, wall_ms = times_ms = self.replica.hlc.times_ms()
+        index = self.replica.progress.strong_index()
         # changes when the wall clock is set
         jumped = round((wall_ms - own_ms) / self._drift_max_ms)
         notification = epoch, vector, heads, jumped, len(self._used_stores)
@@ -103,7 +104,7 @@ class Announcements:
             if announced == notification and not now and self._ticks - at < REPEAT_TICKS:
                 continue
             unsent = self._used_stores[self._sent_stores.get(peer, 0) :]
-            report = message("know", e=epoch, v=vector, h=heads, w=times_ms, u=unsent)
+            report = message("know", e=epoch, v=vector, h=heads, w=times_ms, u=unsent, g=index)
             if self.replica.send(peer, report, False):
                 self._announced[peer] = (notification, self._ticks)
                 self._sent_stores[peer] = len(self._used_stores)

@@ -219,7 +219,8 @@ class UpdateReceiver:
             raise Malformed("an epoch must be a number")
         self.clocks.on_times(peer, parts["w"])
         self.announcements.on_stores(peer, parts.get("u"), is_hello=False)
-        self.replica.progress.on_report(peer, Report(parts["e"], vector, heads))
+        report = Report(parts["e"], vector, heads, strong_index=int(parts.get("g", 0)))
+        self.replica.progress.on_report(peer, report)
         self.replica.progress.newest_epoch = max(self.replica.progress.newest_epoch, parts["e"])
         self._acked(peer, vector)
 

@@ -202,6 +202,9 @@ class StateMerger:
         if not isinstance(state, RegisterState):
             return self._join_crdt(held, key, state, group)
         mine = held.load(key)
+        if mine is None and self._is_needed_tombstone(name, key, state):
+            self.changed(held, key, state, group)
+            return True
         before = mine.entries if isinstance(mine, RegisterState) else []
         came = state.entries
         changed = self._join_register(held, key, came, state.context, group)
@@ -211,10 +214,18 @@ class StateMerger:
     def is_dead(self, name: str, key: str, state: KeyState) -> bool:
         """Return whether a received state has only updates that were already collected here."""
         held = self.key_states.store(name)
-        if held.load(key) is not None:
+        if held.load(key) is not None or self._is_needed_tombstone(name, key, state):
             return False
         floor = self._floor(held, key)
         return bool(floor) and state.covered_by(floor)
+
+    def _is_needed_tombstone(self, name: str, key: str, state: KeyState) -> bool:
+        """Return whether a received delete hides a strong value, whatever the cut says.
+
+        This host may have collected it while that strong write was still being committed.
+        """
+        is_delete = isinstance(state, RegisterState) and bool(state.entries) and state.is_dead
+        return is_delete and self.pinned(name, key)
 
     def drop_dead(self, name: str, key: str, cut: Vector, group: int) -> bool:
         """Drop a key's updates up to `cut`, because its owners have collected them."""

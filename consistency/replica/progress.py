@@ -8,7 +8,7 @@ stability; Baquero, Almeida, Shoker 2017, "Pure operation-based replicated data 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from quorate.consistency.replica.states import BESIDE_LOGS, GROUP, Vector, joined, meet
@@ -23,6 +23,8 @@ class Report:
     heads: Vector
     earlier: Report | None = None
     """An older report that this one continues. It counts while this host lacks `heads`."""
+    strong_index: int = 0
+    """How far the peer had applied the group's log."""
 
     def continues(self, older: Report) -> bool:
         """Return whether the peer has only made progress since `older`, in the same ring."""
@@ -45,6 +47,8 @@ class ReplicationProgress:
     ahead: Vector = field(default_factory=dict[int, int])
     """The highest sequence numbers that arrived out of order, in key states or in a rescan, or
     that an update depends on."""
+    strong_index: Callable[[], int] = int
+    """Returns how far this host has applied the group's log."""
 
     def saw_ahead(self, vector: Mapping[int, int]) -> None:
         """Record that the last updates of `vector` arrived, perhaps without those before them."""
@@ -86,6 +90,10 @@ class ReplicationProgress:
         applied = self.applied
         return all(applied.get(actor, 0) >= seq for actor, seq in vector.items())
 
+    def _has_caught_up(self, report: Report) -> bool:
+        """Whether this host has the peer's updates, and the strong writes that they may delete."""
+        return self.covers(report.heads) and self.strong_index() >= report.strong_index
+
     def on_report(self, host: str, report: Report) -> None:
         """Replace a peer's report.
 
@@ -95,7 +103,7 @@ class ReplicationProgress:
         last = self.reports.get(host)
         if last is not None and report.continues(last):
             awaited = last.earlier
-            if awaited is not None and not self.covers(awaited.heads):
+            if awaited is not None and not self._has_caught_up(awaited):
                 report.earlier = awaited
             else:
                 report.earlier = last
@@ -137,7 +145,7 @@ class ReplicationProgress:
                 vectors.append(self.applied)
             else:
                 report = self.reports.get(host)
-                while report is not None and not self.covers(report.heads):
+                while report is not None and not self._has_caught_up(report):
                     report = report.earlier
                 if report is None or report.epoch != epoch:
                     return {}

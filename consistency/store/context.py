@@ -145,6 +145,7 @@ class StoreContext(ReplicaHooks):
     def attach(self, replica: StoreReplica) -> None:
         self._replica = replica
         replica.merger.pinned = self._pinned
+        replica.progress.strong_index = lambda: self.strong.applied_index
         replica.writer.is_hidden = self.shadowed.before_write
         replica.writer.space = self.group.space
         replica.writer.check_caller = self.group.own_loop.check

@@ -8,6 +8,7 @@ import pytest
 
 from quorate import CompareFailed, Siblings, StorageFull, UsageError, semantic_merge
 from quorate.consistency.replica.announcements import Announcements
+from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.strong_plane import StrongPlane
 from tests.consistency.store.sides import feed, isolate, key_owned, pass_time, rejoin, running
 from tests.scenarios import run_scenario
@@ -398,3 +399,47 @@ async def test_a_write_that_arrives_during_a_strong_update_is_on_the_conflict_fe
         await stores[updater].put("k", 20, **EVENTUAL)
         await stores[updater].update("k", lambda count: count - 1)
         assert len(await feed(stores[updater])) == 1
+
+
+def tombstone_holders(cluster):
+    return {name for name, host in cluster.hosts.items() if host.stores.replica.read("s", "k")}
+
+
+async def weak_delete_reaches_an_owner_before_the_strong_value(monkeypatch):
+    async with running(3, consistency="strong") as (cluster, stores):
+        leader = (await cluster.leader()).id
+        lagging = min(set(stores) - {leader})
+        with monkeypatch.context() as patch:
+            strong = cluster.hosts[lagging].stores.request_handler.plane.strong
+            index = strong.applied_index
+            behind = property(
+                lambda own: index if own is strong else own._group.machine.applied_index
+            )
+            patch.setattr(StrongPlane, "applied_index", behind)
+            patch.setattr(strong, "has_any", lambda store: False)
+            await stores[leader].put("k", "strong")
+            await stores[leader].delete("k", **EVENTUAL)
+            await pass_time(10)
+        assert await stores[lagging].get("k") is None
+
+
+def test_an_owner_that_lags_keeps_the_tombstone_of_a_strong_value(monkeypatch):
+    run_scenario(weak_delete_reaches_an_owner_before_the_strong_value(monkeypatch))
+
+
+def test_a_tombstone_that_is_collected_too_early_is_caught(monkeypatch):
+    monkeypatch.setattr(ReplicationProgress, "_has_caught_up", lambda *args: True)
+    with pytest.raises(AssertionError):
+        run_scenario(weak_delete_reaches_an_owner_before_the_strong_value(monkeypatch))
+
+
+async def test_repair_returns_a_collected_tombstone_that_hides_a_strong_value(monkeypatch):
+    async with running(3, consistency="strong") as (cluster, stores):
+        with monkeypatch.context() as patch:
+            patch.setattr(cluster.hosts["b"].stores.replica.merger, "pinned", lambda *args: False)
+            await stores["a"].put("k", "strong")
+            await stores["a"].delete("k", **EVENTUAL)
+            await pass_time(10)
+            assert tombstone_holders(cluster) == {"a", "c"}
+        await pass_time(90)
+        assert await stores["b"].get("k") is None
