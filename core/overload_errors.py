@@ -19,6 +19,12 @@ class BreakerOpen(errors.BreakerOpen, errors.Timeout):  # pyright: ignore[report
     """A call was not sent, because the last calls of its method have timed out."""
 
 
+class MailboxTimeout(errors.MailboxFull, Overloaded):
+    """A call could not be started in time, because too many messages were waiting for its agent."""
+
+
+# A peer that did not know this name would take the error for a plain `NotCommitted`.
+MailboxTimeout.__name__ = Overloaded.__name__
 OverloadTimeout, BreakerTimeout = Overloaded, BreakerOpen
 
 TIMEOUT_REFUSALS: Final = {kind.__name__: kind for kind in (OverloadTimeout, BreakerTimeout)}

@@ -30,12 +30,19 @@ from quorate.core.overload_errors import (
     IS_TIMEOUT,
     TIMEOUT_REFUSALS,
     BreakerTimeout,
+    MailboxTimeout,
     OverloadTimeout,
 )
 from quorate.core.value_checks import is_simple, writable
 from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.user_code.failures import text_of
-from quorate.hosts.user_code.remote_errors import GROUP_DEPTH_MAX, details_of, members_of, rebuilt
+from quorate.hosts.user_code.remote_errors import (
+    GROUP_DEPTH_MAX,
+    class_name,
+    details_of,
+    members_of,
+    rebuilt,
+)
 
 TYPE: Final = "agents"
 """The type of the message that carries a batch, under `b`."""
@@ -289,6 +296,9 @@ def _more_of(error: QuorateError) -> dict[str, Any]:
         return {"run": error.run}
     if isinstance(error, errors.CompareFailed):
         return {"present": error.present}
+    if isinstance(error, MailboxTimeout):  # each release adds the classes that it can
+        classes = [class_name(MailboxTimeout), class_name(errors.MailboxFull)]
+        return {IS_TIMEOUT: True, "classes": classes}
     if isinstance(error, OverloadTimeout | BreakerTimeout):
         return {IS_TIMEOUT: True}
     return {}

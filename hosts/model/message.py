@@ -75,6 +75,7 @@ class Message:
         "on_end",
         "options",
         "origin",
+        "overflows",
         "sender",
         "shared_turn",
         "stops",
@@ -113,6 +114,8 @@ class Message:
         """The number under which `origin` waits for the answer."""
         self.came_at = 0.0
         """When it reached the mailbox (monotonic)."""
+        self.overflows = False
+        """Whether it found the mailbox full, and was allowed to wait nevertheless."""
         self.notice: tuple[object, dict[Any, None]] | None = None
         """The mailbox's refusal notice for it, and the bucket of deadlines that holds that."""
         self.timing: Timing | None = None

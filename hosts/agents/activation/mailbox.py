@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics, Ticket
-from quorate.core.errors import MailboxFull, Moved, QuorateError, Timeout
+from quorate.core.errors import MailboxFull, Moved, Overloaded, QuorateError, Timeout
+from quorate.core.overload_errors import MailboxTimeout
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox, rank_of
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S, GatedAgent, TurnGate
@@ -97,7 +98,7 @@ class Mailbox:
             return False
         is_busy = self.queue and (self.backlog or owner.host.gate.is_saturated)
         if is_busy and (refusal := self.admission().on_arrival(ticket_of(message))):
-            message.fail(refusal)
+            message.fail(self._as_full(refusal, message))
             return False
         may_wait = message.origin and (self.queue or owner.turn or owner.host.gate.closed)
         if may_wait and (notice_at := ticket_of(message).notice_at) < math.inf:
@@ -121,7 +122,7 @@ class Mailbox:
             return message
         has_backlog = self.backlog or now - message.came_at > STANDING_S
         if has_backlog and (refusal := self.admission().on_start(ticket_of(message), now)):
-            message.fail(refusal)
+            message.fail(self._as_full(refusal, message))
         return message
 
     def remove(self, message: Message) -> None:
@@ -168,15 +169,25 @@ class Mailbox:
         """Return the error for an ask that has not started in time, if other turns are the cause.
 
         If no turn has ended meanwhile, the agent hangs, which the caller's breaker must notice.
+        Then only the asks beyond `capacity` are refused.
         """
         owner, ticket = self._owner, ticket_of(message)
         if not message.came_at or ticket.deadline == math.inf or owner.paused or not owner.holds:
             return None
         # Background work can wait for a long turn, if a time limit will end that turn.
         outlasts_turn = owner.turn and owner.turn.until and PATIENT in (message.options or ())
-        if not (owner.at_gate or owner.last_active > message.came_at or outlasts_turn):
-            return None
-        return self.admission().on_expired(ticket, owner.host.now())
+        if owner.at_gate or owner.last_active > message.came_at or outlasts_turn:
+            refusal = self.admission().on_expired(ticket, owner.host.now())
+            return refusal and self._as_full(refusal, message)
+        if message.overflows:
+            return self.refuse("and the call was not started by its deadline", MailboxTimeout)
+        return None
+
+    def _as_full(self, refusal: Overloaded, message: Message) -> Overloaded:
+        """Make a refusal a `MailboxFull` as well, unless a saturated host is its only cause."""
+        if self.backlog or message.overflows:
+            return MailboxTimeout(str(refusal), retry_after=refusal.retry_after)
+        return refusal
 
     def expire(self, message: Message, now: float) -> bool:
         """Fail a remote ask whose deadline has passed, and return whether it had."""
@@ -203,6 +214,7 @@ class Mailbox:
             if is_ask and not self._owner.anonymous:
                 raise Moved("the mailbox is full", epoch=MAILBOX_IS_FULL)
             raise self.refuse(f"with over {WAITING_BYTES_MAX} bytes")
+        message.overflows = True
         return message.size_bytes()
 
     def _recount(self, now: float) -> None:
@@ -216,10 +228,10 @@ class Mailbox:
             self.queue.append(message)
         self._overflow_bytes = sum(message.size_bytes() for message in waiting[self.capacity :])
 
-    def refuse(self, limit: str) -> MailboxFull:
+    def refuse(self, limit: str, kind: type[MailboxFull] = MailboxFull) -> MailboxFull:
         """Count a refusal, and return its error."""
         self._owner.host.mailboxes.refused += 1
-        return MailboxFull(
+        return kind(
             f"the mailbox of agent {self._owner.name!r} is full ({len(self.queue)} messages "
             f"waiting, {limit}); retry later",
             retry_after=FULL_RETRY_AFTER_S,

@@ -29,7 +29,7 @@ from quorate.core.errors import (
     Timeout,
 )
 from quorate.core.group.task_set import TaskSet
-from quorate.core.overload_errors import OverloadTimeout
+from quorate.core.overload_errors import MailboxTimeout, OverloadTimeout
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
@@ -194,7 +194,8 @@ class MessageRouter:
         hold = self.holds.get(target)
         if hold is None or not hold.full_link or not self._context.is_up(hold.full_link):
             return None
-        return OverloadTimeout(
+        kind = MailboxTimeout if hold.is_mailbox_full else OverloadTimeout
+        return kind(
             f"agent {target!r}, {message.method}: its mailbox or the link to host "
             f"{hold.full_link!r} was full until the deadline; the call was not started",
             retry_after=FULL_RETRY_AFTER_S,
@@ -229,6 +230,7 @@ class MessageRouter:
             message.id = self.last_id
         if hint[1] == wire.MAILBOX_IS_FULL:
             hold.full_link = peer
+            hold.is_mailbox_full = True
         if hint[1] > hold.hint[1]:
             hold.hint = hint
         message.times_back += 1

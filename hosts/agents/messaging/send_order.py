@@ -34,7 +34,16 @@ class Route:
 class HeldMessages:
     """The messages for one agent that wait until their destination is known."""
 
-    __slots__ = ("closed", "fresh", "full_link", "hint", "returned", "returned_by", "size_bytes")
+    __slots__ = (
+        "closed",
+        "fresh",
+        "full_link",
+        "hint",
+        "is_mailbox_full",
+        "returned",
+        "returned_by",
+        "size_bytes",
+    )
 
     def __init__(self) -> None:
         self.returned: deque[Message] = deque()
@@ -48,6 +57,7 @@ class HeldMessages:
         """The latest (host, epoch) that was reported with a returned message."""
         self.full_link = ""
         """The agent's host, if the messages wait for room on the link to it or in the mailbox."""
+        self.is_mailbox_full = False
         self.size_bytes = 0
 
     def discard_ended(self) -> None:

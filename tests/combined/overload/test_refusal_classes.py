@@ -9,7 +9,7 @@ import quorate
 from quorate.chaos.virtual.cluster import run
 from quorate.consistency.store.writes import Writes
 from quorate.core import codec
-from quorate.core.overload_errors import IS_TIMEOUT, BreakerTimeout, OverloadTimeout
+from quorate.core.overload_errors import IS_TIMEOUT, BreakerTimeout, MailboxTimeout, OverloadTimeout
 from quorate.hosts.admin.problems import problem
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.model.envelope import error_of, error_parts
@@ -37,6 +37,39 @@ def test_http_and_earlier_releases_see_the_plain_refusal(kind):
     parts = error_parts(error)
     del parts[3][IS_TIMEOUT]
     assert parts == error_parts(plain) and problem(error) == problem(plain)
+
+
+def is_mailbox_timeout(error):
+    kinds = quorate.MailboxFull, quorate.Overloaded, quorate.Timeout, OverloadTimeout
+    return all(isinstance(error, kind) for kind in kinds) and error.retry_after > 0
+
+
+@pytest.mark.parametrize("first", CODECS)
+@pytest.mark.parametrize("second", CODECS)
+def test_a_mailboxs_refusal_keeps_its_classes_over_two_hops(first, second):
+    error = CODECS[second](CODECS[first](MailboxTimeout("busy", retry_after=0.7)))
+    assert is_mailbox_timeout(error)
+    assert (str(error), error.retry_after, error.outcome) == ("busy", 0.7, "not_applied")
+
+
+def test_http_and_earlier_releases_know_the_name_of_a_mailboxs_refusal():
+    error, plain = MailboxTimeout("busy", retry_after=0.7), OverloadTimeout("busy", retry_after=0.7)
+    parts = error_parts(error)
+    assert "quorate.core.errors.MailboxFull" in parts[3].pop("classes")
+    assert parts == error_parts(plain) and problem(error) == problem(plain)
+
+
+@pytest.mark.runner(run=run)
+@pytest.mark.parametrize("home", ["a", "b"])
+@pytest.mark.parametrize(("turn_s", "unrefused"), [(0.1, 11), (20, 1025)])
+async def test_a_flooded_mailbox_raises_mailbox_full(home, turn_s, unrefused):
+    """The first asks to an agent that hangs time out, so that the breaker opens."""
+    async with cluster_of(2) as cluster:
+        agent = await cluster.hosts["a"].agents.start(Worker, "worker", hints={"host": home})
+        work = agent.options(timeout=1).work
+        errors = await asyncio.gather(*(work(turn_s) for _ in range(1100)), return_exceptions=True)
+        assert all(map(is_mailbox_timeout, errors[unrefused:]))
+        assert turn_s < 1 or not any(map(is_mailbox_timeout, errors[: unrefused - 1]))
 
 
 @pytest.mark.runner(run=run)

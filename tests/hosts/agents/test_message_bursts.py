@@ -144,7 +144,7 @@ async def test_an_ask_that_finds_no_room_is_refused_at_its_deadline():
         await sleep(1)
         for number in range(7):
             recorder.tell.add(number, 0, LARGE)
-        with pytest.raises(quorate.Overloaded, match="until the deadline"):
+        with pytest.raises(quorate.MailboxFull, match="until the deadline"):
             await recorder.options(timeout=2).add("late")
         await recorder.add(7)
         assert handled == ["first", *range(8)]
