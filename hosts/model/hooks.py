@@ -104,8 +104,8 @@ class AgentHooks:
     """
     share_commits: ClassVar[bool | None] = None
     """Whether a waiting turn may start before the previous one is committed, and share its commit.
-    By default it may, unless the previous turn wrote strong state. What it sends through quorate
-    waits for that commit, but its outside effects could rest on a write that is then lost.
+    By default it may only during a flood of calls, and not after a strong write. What it sends
+    through quorate waits for that commit, but its outside effects could rest on a lost write.
     """
     keep_state: ClassVar[bool] = False
     """Whether a new agent inherits the state of a dead agent with the same name."""

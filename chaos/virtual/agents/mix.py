@@ -35,7 +35,7 @@ class Mix:
     move_s: float
     """The shorter of the timeouts for moves."""
     share_commits: bool | None
-    """True lets turns with strong writes share commits."""
+    """True lets turns share commits. The load is too light for the default to do so."""
 
 
 def draw(seed: int, more: Mapping[str, Any]) -> Mix:

@@ -36,6 +36,7 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
+from quorate.hosts.agents.activation.flood import FloodDetector
 from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket_of
 from quorate.hosts.agents.activation.shared_commit import NO_COMMIT, LastCommit, SharedCommit
 from quorate.hosts.agents.activation.thread_pools import Pools
@@ -149,6 +150,9 @@ class Activation:
     """The number of commits."""
     busy_s: float = 0.0
     """The total duration of its turns, including time spent waiting."""
+    commit_s: float = 0.0
+    """The total duration of its commits."""
+    _flood: FloodDetector | None = None
     meter: CpuMeter | None = None
     """Measures the event loop time that its turns use, when that is needed."""
     _move_decided: asyncio.Event | None = None
@@ -663,10 +667,14 @@ class Activation:
 
     async def _share_commit(self, turn: Turn) -> bool:
         """Add a turn's writes to a shared commit, or return False once it can commit alone."""
-        buffer, consent = self.state.begin(turn), self.cls.cls.share_commits
+        buffer = self.state.begin(turn)
+        consent = self.cls.cls.share_commits
         buffer.done = True
         is_plain = is_ordinary_call(self, turn.message) and not turn.marks
-        is_allowed = is_plain and (not buffer.strong if consent is None else consent)
+        if consent is None and is_plain and not buffer.strong:
+            self._flood = self._flood or FloodDetector()
+            consent = self._flood.includes(self, turn.message, self.host.now())
+        is_allowed = is_plain and consent
         if (pending := self.pending) is not None:
             is_open = is_allowed and self.holds and not pending.sealed.is_set()
             if is_open and self.state.can_share(buffer, pending.buffer):
@@ -701,9 +709,11 @@ class Activation:
         until = await self._wait_for_ownership(turn)
         buffer = self.state.begin(turn)
         turn.committing = True
+        began = self.host.now()
         await buffer.commit(until if until < latest else latest, turn.marks)
         turn.committing = False
         self.commits += 1
+        self.commit_s += self.host.now() - began
 
     def _roll_back(self, turn: Turn) -> None:
         if turn.buffer is not None:

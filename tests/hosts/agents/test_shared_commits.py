@@ -16,6 +16,7 @@ received, actions = [], {}
 
 
 class Counter(quorate.Agent):
+    share_commits = True
     state_bytes_max = 20_000
 
     async def add(self, action=""):
@@ -46,10 +47,15 @@ class Counter(quorate.Agent):
 
 class Strong(Counter):
     consistency = "strong"
+    share_commits = None
 
 
 class Consenting(Strong):
     share_commits = True
+
+
+class Default(Counter):
+    share_commits = None
 
 
 class Declining(Counter):
@@ -122,7 +128,8 @@ actions.update(
 
 @pytest.mark.parametrize("options", [{}, {"retry": 3}])
 @pytest.mark.parametrize(
-    ("cls", "commits"), [(Counter, 1), (Consenting, 1), (Strong, 20), (Declining, 20)]
+    ("cls", "commits"),
+    [(Counter, 1), (Consenting, 1), (Default, 20), (Strong, 20), (Declining, 20)],
 )
 async def test_the_class_decides_whether_turns_share(cls, commits, options):
     async with started(cls) as (host, counter, _):
@@ -307,6 +314,7 @@ async def test_an_earlier_turn_invalidates_a_cached_value():
 
 
 class KeepsReceipts(quorate.Agent):
+    share_commits = True
     receipt = None
 
     async def write(self):
