@@ -259,11 +259,16 @@ class EventLog:
         if from_revision < self.oldest_revision and not (
             from_revision == 0 and self.oldest_revision == 1
         ):
-            raise Compacted(
+            text = (
                 f"the history from revision {from_revision} has been compacted, and the oldest is "
-                f"{self.oldest_revision}: read the current state and watch from its revision",
-                self.oldest_revision,
+                f"{self.oldest_revision}: read the current state and watch from its revision"
             )
+            if any(trusted + 1 == self.oldest_revision for trusted, _ in self.gaps):
+                text += (
+                    ". The cluster was restored from a backup without the history: to keep it, "
+                    "back up with history=True (--history)"
+                )
+            raise Compacted(text, self.oldest_revision)
         if from_revision > self.revision:
             return [], from_revision
         page: list[Event] = []
