@@ -21,10 +21,11 @@ from quorate.hosts.admin.problems import problem
 from quorate.hosts.admin.responses import ok
 from quorate.hosts.api import agents
 from quorate.hosts.api.call import Call
-from quorate.hosts.api.fields import Empty, plain
+from quorate.hosts.api.fields import plain
 from quorate.hosts.api.kv import Change, WatchKeys
 from quorate.hosts.api.operation import EVENTS
 from quorate.hosts.api.runs import FollowPieces, FollowRun, described, find
+from quorate.hosts.api.snapshots import BackUp
 from quorate.hosts.api.topics import WatchTopic, shown
 from quorate.hosts.backup.create import BackupJob
 from quorate.hosts.model.durable import TakenBack
@@ -322,13 +323,13 @@ log = logging.getLogger("quorate.admin")
 SIZE_HEADER = "Quorate-Backup-Bytes"
 
 
-async def send_backup(http: web.Request, call: Call, request: Empty) -> web.StreamResponse:
+async def send_backup(http: web.Request, call: Call, request: BackUp) -> web.StreamResponse:
     call.host.check()
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     streams = http.app[OPEN]  # Cancelled when the server closes.
     streams.add(task)
     try:
-        async with BackupJob(call.host.runtime, call.timeout) as backup:
+        async with BackupJob(call.host.runtime, call.timeout, history=request.history) as backup:
             response = web.StreamResponse(
                 headers={
                     "Content-Type": "application/octet-stream",

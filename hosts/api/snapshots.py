@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
 
 from msgspec import Struct
 
 from quorate.hosts.api.call import Call
-from quorate.hosts.api.fields import Empty
+from quorate.hosts.api.fields import QUERY, Empty
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import BINARY, Argument, Command, Operation
 
@@ -68,6 +68,10 @@ async def create(call: Call, request: Empty) -> dict[str, Any]:
     return await call.host.snapshot(timeout=call.timeout)
 
 
+class BackUp(Struct):
+    history: Annotated[bool, "Keep the history for watches, with its deleted values", QUERY] = False
+
+
 backup = Operation(
     "snapshots.backup",
     "POST /v1/backup",
@@ -83,11 +87,13 @@ backup = Operation(
             metavar="FILE",
             help="the output file; replaced only once the new backup is complete",
         ),
+        "--history",
         about="back up the running cluster to one file",
         defaults={"timeout": 30.0},
         run="backup:backup",
     ),
     missing={"client": "A backup is a stream of any size, and a client call returns one frame."},
+    request=BackUp,
     http="streams:send_backup",
     content_type=BINARY,
     stream=True,

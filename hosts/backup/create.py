@@ -56,9 +56,13 @@ class BackupJob:
 
     Use it as `async with BackupJob(runtime) as made`, and iterate over `made.frames()`. The copies
     are deleted at the end. Entering raises `Unavailable` if the cluster cannot be copied now.
+    For `history`, see `Host.backup`.
     """
 
-    def __init__(self, runtime: Runtime, timeout_s: float = PREPARE_S) -> None:
+    def __init__(
+        self, runtime: Runtime, timeout_s: float = PREPARE_S, *, history: bool = False
+    ) -> None:
+        self._keeps_history = history
         self._runtime = runtime
         self._group = runtime.group
         self._until = runtime.clock.monotonic() + min(timeout_s, PREPARE_S)
@@ -292,7 +296,7 @@ class BackupJob:
                 "size_bytes": self.size_bytes,
             },
         ]
-        quoted = await self._copy.read(erasure.quoted_keys)
+        quoted = None if self._keeps_history else await self._copy.read(erasure.quoted_keys)
         for table in TABLES:
             start: bytes | None = b""
             while start is not None:
@@ -379,11 +383,13 @@ class BackupJob:
         return {actor: host for about in self._about.values() for actor, host in about[2].items()}
 
 
-async def back_up(runtime: Runtime, path: str | Path, timeout_s: float | None) -> BackupInfo:
+async def back_up(
+    runtime: Runtime, path: str | Path, timeout_s: float | None, *, history: bool
+) -> BackupInfo:
     """See `Host.backup`."""
     try:
         async with asyncio.timeout(timeout_s):
-            async with BackupJob(runtime) as made:
+            async with BackupJob(runtime, history=history) as made:
                 info = await save(path, made.frames())
     except TimeoutError as error:
         if isinstance(error, QuorateError):

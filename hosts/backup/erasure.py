@@ -58,10 +58,17 @@ def _rows(engine: Engine, table: str) -> Iterator[Record]:
 
 
 def table_piece(
-    table: str, start: bytes, quoted: QuotedKeys, engine: Engine
+    table: str, start: bytes, quoted: QuotedKeys | None, engine: Engine
 ) -> tuple[list[Record], bytes | None]:
-    """Return what a backup keeps of a table's chunk, and the next chunk's start or None."""
-    if table in (EVENTS, SESSIONS):  # no session continues in a restored cluster
+    """Return what a backup keeps of a table's chunk, and the next chunk's start or None.
+
+    `quoted` is None for a backup with the history for watches, which keeps deleted values.
+    """
+    if table == SESSIONS:  # no session continues in a restored cluster
+        return [], None
+    if quoted is None:
+        return piece(engine, table, start)
+    if table == EVENTS:
         return [], None
     rows, following = piece(engine, table, start)
     if table == META:

@@ -56,16 +56,18 @@ class ProgressLine:
 
 async def backup(args: argparse.Namespace, client: AdminClient) -> tuple[Any, str]:
     """Save a backup of the whole cluster to a local file."""
-    info = await download(client, args.file)
+    info = await download(client, args.file, history=args.history)
     return info.as_dict(), info.text()
 
 
-async def download(client: AdminClient, file: str | Path) -> BackupInfo:
+async def download(client: AdminClient, file: str | Path, *, history: bool = False) -> BackupInfo:
     """Save a backup of the cluster in `file`. Raises `Problem` and the errors of `save`."""
     meter = ProgressLine("saved")
     meter(0, 0)  # No data arrives until the cluster has copied its state.
     try:
-        async with client.download("POST", "/v1/backup") as (headers, data):
+        # Hosts of earlier releases refuse the parameter, even if it is false.
+        query = {"history": "true"} if history else {}
+        async with client.download("POST", "/v1/backup", **query) as (headers, data):
             expected_bytes = int(headers.get("Quorate-Backup-Bytes", "0"))
             info = await save(file, data, lambda so_far: meter(so_far, expected_bytes))
     finally:

@@ -98,14 +98,14 @@ class AdminClient:
 
     @asynccontextmanager
     async def download(
-        self, method: str, path: str
+        self, method: str, path: str, **query: object
     ) -> AsyncGenerator[tuple[Mapping[str, str], AsyncIterator[bytes]]]:
         """Yield the headers and the chunks of a long response.
 
         The response must start before the deadline. It may then continue for as long as data
         arrives.
         """
-        request = Request(method, self._target(path, {}), {}, in_pieces=True)
+        request = Request(method, self._target(path, query), {}, in_pieces=True)
         with await self._answered(request) as exchange:
             yield exchange.headers, exchange.pieces(max(SILENCE_S, self.timeout_s + SLACK_S))
 

@@ -10,6 +10,8 @@ import quorate
 from quorate.core.group import txn
 from quorate.core.machine.limits import REQUEST_OVERHEAD_BYTES
 from quorate.core.machine.store import REQUESTS
+from quorate.hosts.cli import dispatch
+from quorate.hosts.cli.parser import parse
 from tests.scenarios import run_real
 
 pytestmark = pytest.mark.sockets
@@ -197,5 +199,41 @@ def test_a_backup_keeps_idempotency_keys_but_no_value_that_looks_like_one(tmp_pa
                 await host.kv.txn(transient, request_id="txn")
             with pytest.raises(quorate.UsageError, match="before a restore"):
                 await host.kv.increment("n", 2**70, request_id="wide")
+
+    run_real(scenario())
+
+
+@pytest.mark.parametrize("history", [False, True])
+@pytest.mark.parametrize("transport", ["host", "command"])
+def test_a_watch_resumes_after_a_restore_only_with_the_history(tmp_path, transport, history):
+    large = "secret-large " * 200_000
+
+    async def scenario():
+        async with quorate.Host.open(tmp_path / "old", admin="127.0.0.1:0", timeout_s=30) as host:
+            cursor = (await host.kv.range("orders/")).cursor
+            await host.kv.put("orders/1", "secret-tea")
+            await host.kv.put("orders/2", large)
+            await host.kv.delete_prefix("orders/")
+            expected = await first_events(host, cursor)
+            if transport == "host":
+                await host.backup(tmp_path / "backup", history=history)
+            else:
+                words = ["backup", str(tmp_path / "backup"), "--admin", host.admin_address]
+                args = parse(words + ["--history"] * history)
+                assert await dispatch.run(args) == 0
+        assert (b"secret-" in (tmp_path / "backup").read_bytes()) == history
+        async with restore(tmp_path)() as host, quorate.connect(host.admin_address) as client:
+            await host.ready(30)
+            for user in (host, client):
+                if history:
+                    assert await first_events(user, cursor) == expected
+                else:
+                    with pytest.raises(quorate.Compacted, match="history=True"):
+                        await first_events(user, cursor)
+
+    async def first_events(user, cursor):
+        watch = user.kv.watch("orders/", after=cursor)
+        events = [await anext(watch) for _ in range(4)]
+        return [(event.kind, event.key, event.value, event.revision) for event in events]
 
     run_real(scenario())
