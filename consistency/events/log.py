@@ -426,7 +426,8 @@ class EventLog:
             level: The read level, as for `read`.
             session: The session to read in.
             name: Identifies the fold's snapshots, and must differ if the values that it captures
-                do. Without it, only a plain function with no closure or defaults has snapshots.
+                do. Without it, only a plain function with no closure or defaults has snapshots,
+                and any other fold causes one warning.
             fold_version: Increase it to ignore old snapshots when code that `fold` calls changes.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
 

@@ -135,6 +135,22 @@ async def test_folds_that_capture_values_share_no_snapshots(cluster: LogHosts, /
     assert folded(a) == before + 20
 
 
+async def test_a_fold_without_snapshots_warns_once(cluster: LogHosts, /, caplog: Any) -> None:
+    def scaled(state: Any, event: Event, factor: int = 2) -> Any:
+        return state + factor
+
+    fold_runner._warn_of_unnamed.cache_clear()
+    a, b, _ = cluster.open(snapshot_every=5)
+    await a.append(1)
+    await a.rebuild(scaled, 0, name="double")
+    await a.rebuild(lambda state, _: state + 1, 0)
+    assert "name=" not in caplog.text
+    for log in (a, a, b):
+        await log.rebuild(scaled, 0)
+    (warning,) = (text for text in caplog.messages if "name=" in text)
+    assert "scaled" in warning
+
+
 async def test_a_changed_fold_is_not_fed_an_old_state(cluster: LogHosts, /) -> None:
     def first(state: Any, event: Event) -> Any:
         return state + event.value
