@@ -524,6 +524,8 @@ class KV:
         index, term, answer = await self._group.once.propose(
             f"txn\0{self._ns}", sent, size_bytes, timeout, request_id, retry, shape=shape
         )
+        if results.failure_code(answer) == "malformed":
+            dsl.explain_finish_job((*then, *otherwise))
         results.raise_for(answer, "transaction")
         if has_large_results(answer):
             answer = await load_results(self._group.large, answer, whole_timeout)

@@ -306,6 +306,20 @@ def finish_job(queue: str, id: str, *, token: int | None = None) -> FinishJob:
     return FinishJob(queue, id, token)
 
 
+def explain_finish_job(operations: Sequence[Operation]) -> None:
+    """Raise `UsageError` if `finish_job` is why the group found a transaction malformed.
+
+    The state machine gives that result below the command version, as older members do.
+    """
+    tokens = [part.token for part in operations if isinstance(part, FinishJob)]
+    if tokens:
+        what = "finish_job" if set(tokens) == {None} else "finish_job(token=)"
+        raise UsageError(
+            f"{what} needs a release that supports it on every member: upgrade the hosts, and run "
+            "`quorate upgrade finalize` if the switch is postponed. Nothing was changed"
+        )
+
+
 class _Part:
     """The operations or comparisons of one part of a transaction."""
 

@@ -119,8 +119,9 @@ def test_finish_job_is_refused_until_all_members_have_it(version, monkeypatch):
         job = await running_job(cluster.hosts["a"].queue("q"))
         token = job.token if version == FINISH_TOKEN_VERSION else None
         then = Then(put("result", 1), finish_job("q", job.id, token=token))
-        with pytest.raises(quorate.UsageError):
+        with pytest.raises(quorate.UsageError, match=r"^finish_job.* upgrade the hosts") as raised:
             await kv.txn(then)
+        assert ("token=" in str(raised.value)) == (token is not None)
         assert await kv.get("result") is None
         upgrade()
         await pause(2)
