@@ -12,6 +12,7 @@ thousand levels deep would crash the process.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from datetime import datetime
@@ -296,6 +297,8 @@ def _end_of_item(data: bytes, at: int) -> int:
 
 # --- values that cbor2 does not round-trip --------------------------------------------------------
 
+NAIVE_TIME: Final = re.compile(rb"\xc0(\x73|\x78\x1a)\d{4}-\d\d-\d\dT")
+"""Finds an encoded naive datetime, also inside a byte string. An offset gives another length."""
 _RARE_INT_BITS_MAX: Final = 1 << 16
 _UNREADABLE_TAG: Final = 0x71756F72
 """The tag that carries an `Unreadable` placeholder between hosts."""

@@ -6,6 +6,7 @@ Decoding creates only the classes in `RECORDS` and `core.errors`. Every non-scal
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -13,10 +14,11 @@ from quorate.consistency.store.levels import Bounded
 from quorate.consistency.store.receipts import Entry, Version
 from quorate.consistency.store.tokens import Past
 from quorate.core import codec
-from quorate.core.errors import AgentError, LimitExceeded, QuorateError, UsageError
+from quorate.core.errors import AgentError, LimitExceeded, QuorateError, Unreadable, UsageError
 from quorate.core.machine import records
 from quorate.core.old_releases import UNSUPPORTED, Unsupported
 from quorate.core.pagination import Page
+from quorate.core.value_checks import has_naive_time
 from quorate.hosts.agents.api.listing import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.runs.schedules import Schedule
@@ -48,9 +50,29 @@ PARTS_DEPTH_MAX: Final = 12
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 
 
-def pack(value: object, what: str, *, is_for_old_client: bool = False) -> bytes:
+Encode = Callable[[object], bytes]
+
+
+def encode_without_naive_time(value: object) -> bytes:
+    """Encode a value for a client up to 0.2.0, which would hang up on a naive datetime."""
+    data = codec.encode_value(value)
+    if codec.NAIVE_TIME.search(data) and has_naive_time(codec.decode_value(data)):
+        raise Unreadable(
+            "the value has a datetime without a time zone, which this client's release cannot "
+            "read: upgrade the client"
+        )
+    return data
+
+
+def pack(
+    value: object,
+    what: str,
+    *,
+    is_for_old_client: bool = False,
+    encode: Encode = codec.encode_value,
+) -> bytes:
     """Encode a body. Raises `UsageError`, or `LimitExceeded` with `what` in its message."""
-    body = codec.dumps(_packed(value, 0))
+    body = codec.dumps(_packed(value, 0, encode))
     bytes_max = OLD_BODY_BYTES_MAX if is_for_old_client else BODY_BYTES_MAX
     if len(body) > bytes_max:
         raise LimitExceeded(
@@ -60,24 +82,26 @@ def pack(value: object, what: str, *, is_for_old_client: bool = False) -> bytes:
     return body
 
 
-def _packed(value: Any, depth: int) -> Any:
+def _packed(value: Any, depth: int, encode: Encode) -> Any:
     kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
     if kind in _SCALARS:
         return value
     name = kind.__name__
     if depth < PARTS_DEPTH_MAX and (kind is tuple or kind is list or RECORDS.get(name) is kind):
         # Most parts are scalars, which are not worth a call each.
-        return [name] + [one if type(one) in _SCALARS else _packed(one, depth + 1) for one in value]
+        return [name] + [
+            one if type(one) in _SCALARS else _packed(one, depth + 1, encode) for one in value
+        ]
     if kind is Page:
-        return _packed(list(value), depth)
+        return _packed(list(value), depth, encode)
     if kind is TakenBack:
         return ["TakenBack", value.pieces]
     if isinstance(value, QuorateError):
-        return _packed_error(value, depth)
-    return ["value", codec.encode_value(value)]
+        return _packed_error(value, depth, encode)
+    return ["value", encode(value)]
 
 
-def _packed_error(error: QuorateError, depth: int) -> list[Any]:
+def _packed_error(error: QuorateError, depth: int, encode: Encode) -> list[Any]:
     if type(error) is Unsupported:  # the old releases know only its base class
         return ["error", error_parts(UsageError(str(error))), {UNSUPPORTED: True}]
     parts = error_parts(error)
@@ -85,7 +109,7 @@ def _packed_error(error: QuorateError, depth: int) -> list[Any]:
     if not isinstance(error, AgentError):
         for name in vars(error).keys() & DETAILS:
             with suppress(UsageError):  # send the error even if a detail cannot be encoded
-                details[name] = _packed(getattr(error, name), depth + 1)
+                details[name] = _packed(getattr(error, name), depth + 1, encode)
     return ["error", parts, details]
 
 

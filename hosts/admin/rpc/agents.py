@@ -12,7 +12,7 @@ from typing import Any, Final, TypedDict
 from quorate.core import tracing
 from quorate.core.errors import MailboxFull, UnknownClass, UsageError
 from quorate.core.machine.commands import Policy
-from quorate.core.old_releases import NO_MESSAGE_OPTION, Unsupported
+from quorate.core.old_releases import NO_MESSAGE_OPTION, WITHOUT_NAIVE_TIME, Unsupported
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import Retry
 from quorate.core.tasks import retrieve_error
@@ -114,7 +114,10 @@ async def ask(call: Call, message: Message) -> tuple[Any, bool]:
         await asyncio.wait([answer])
     except asyncio.CancelledError:
         sent.cancel()  # The client still receives the cancelled turn's outcome.
-    return await answer, sent.degraded
+    result = await answer
+    if GUARANTEED in message[3] and call.client.release in WITHOUT_NAIVE_TIME:
+        result = None  # A tell ignores its result, but an unreadable one would dead-letter it.
+    return result, sent.degraded
 
 
 async def tell(call: Call, message: Message) -> None:

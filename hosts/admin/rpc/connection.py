@@ -24,9 +24,10 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     RemovedFromCluster,
+    Unreadable,
 )
 from quorate.core.group.applied_signal import AppliedSignal
-from quorate.core.old_releases import NO_CALL, OLD_RELEASE, Unsupported
+from quorate.core.old_releases import NO_CALL, OLD_RELEASE, WITHOUT_NAIVE_TIME, Unsupported
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked
@@ -34,7 +35,7 @@ from quorate.hosts.admin.rpc.dispatch import dispatch_table
 from quorate.hosts.admin.rpc.group import pulse_answer
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ReplyBacklog
-from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.client.values import encode_without_naive_time, pack, unpack
 from quorate.hosts.health.client_registry import ConnectedClient
 from quorate.hosts.host import Host
 from quorate.hosts.membership.client_redirect import admin_address
@@ -244,8 +245,11 @@ class CallHandler:
         is_urgent: bool = False,
     ) -> int:
         """Queue a frame and return its body size, or raise the error to send instead."""
+        lacks_naive_time = self.client.release in WITHOUT_NAIVE_TIME
+        encode = encode_without_naive_time if lacks_naive_time else codec.encode_value
         try:
-            body = pack(value, f"the answer to {request.name}", is_for_old_client=self.is_old)
+            what = f"the answer to {request.name}"
+            body = pack(value, what, is_for_old_client=self.is_old, encode=encode)
             waits = self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always
             may_wait = waits and kind != frames.PIECE and _changes(request)
             if waits and not (may_wait and self._deferred_bytes < DEFERRED_BYTES_MAX):
@@ -253,6 +257,11 @@ class CallHandler:
                     f"{self._unsent_bytes} bytes of responses are waiting for this client",
                     retry_after=FULL_RETRY_AFTER_S,
                 )
+        except Unreadable as error:
+            # Unlike `OutcomeUnknown`, this is not retried, which could never succeed.
+            if _changes(request):
+                error.outcome = "applied" if kind == frames.ANSWER else "unknown"
+            raise
         except QuorateError as error:
             # The write may have been applied, so the client must not take this for a refusal.
             if _changes(request):
