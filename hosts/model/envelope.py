@@ -26,6 +26,7 @@ from typing import Any, Final, cast
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
+from quorate.core.old_releases import with_upgrade_advice
 from quorate.core.overload_errors import (
     IS_TIMEOUT,
     TIMEOUT_REFUSALS,
@@ -309,6 +310,8 @@ def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
     if len(parts) != 4 or type(parts[0]) is not str or type(parts[1]) is not str:
         return errors.OutcomeUnknown("the other host reported an error that cannot be decoded")
     name, text, outcome, more = parts
+    if name in ("UsageError", "AgentError"):
+        text = with_upgrade_advice(text)
     details = cast("dict[str, Any]", more) if isinstance(more, dict) else {}
     classes = TIMEOUT_REFUSALS if IS_TIMEOUT in details else _KNOWN
     error = _own_error(classes.get(name), text, outcome, details)
