@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final, Protocol
 
 from quorate.core import codec
@@ -34,6 +33,8 @@ POSTPONED_KEY: Final = "postponed"
 """Holds [the version that was postponed, the limit], so that the decision outlasts its member."""
 FINALIZED_KEY: Final = "finalized"
 """Holds the command version up to which an operator has overridden the limits."""
+NAIVE_TIME_VERSION: Final = 10
+"""The releases that support this version can read a naive datetime."""
 STORE_RETRY_S, STORE_TIMEOUT_S = 0.5, 5.0
 
 
@@ -62,6 +63,7 @@ class CommandVersions:
         about: Returns the latest handshake fields of a peer.
         rejected: The hosts whose release cannot apply this group's log, each with the reason.
         on_rejected: Called when a host is added to `rejected`.
+        on_naive_time: Called when this host first stores a naive datetime during an upgrade.
         switched: Notified when this host learns of a switch, and when it stops.
     """
 
@@ -73,6 +75,7 @@ class CommandVersions:
         self.about: Callable[[str], PeerMetadata] = lambda peer: {}
         self.rejected: dict[str, str] = {}
         self.on_rejected: Callable[[], object] = tuple[str, ...]
+        self.on_naive_time: Callable[[], object] | None = None
         self.switched = AppliedSignal(asyncio.Future)
 
     # --- what the members announce ----------------------------------------------------------------
@@ -204,9 +207,24 @@ class CommandVersions:
 
     def use(self, version: int) -> None:
         """Mark batches with at least this version from now on. All members must support it."""
-        if version > self._batch_version:
-            self._batch_version = version
-            self._group.submitter.encode = partial(commands.encode_batch, version=version)
+        self._batch_version = max(self._batch_version, version)
+
+    def encode_batch(self, session: int, ack_low: int, batch: Sequence[commands.Command]) -> bytes:
+        """Encode a batch that this host proposes."""
+        data = commands.encode_batch(session, ack_low, batch, self._batch_version)
+        self.check_stored(data)
+        return data
+
+    def check_stored(self, data: bytes) -> None:
+        """Report once that `data` has a value that the release before the upgrade cannot read."""
+        if (
+            self._group.machine.command_version < NAIVE_TIME_VERSION
+            and self.on_naive_time is not None
+            and codec.NAIVE_TIME.search(data)
+            and self.why_not(NAIVE_TIME_VERSION)  # a new group is about to switch
+        ):
+            self.on_naive_time()
+            self.on_naive_time = None
 
 
 def _supported(about: PeerMetadata) -> int:

@@ -115,9 +115,10 @@ class Group:
             self.own_loop.create_future, lambda: self.machine.revision
         )
         self.history = SharedHistory()
+        self.versions = CommandVersions(self)
         self.submitter = Submitter(
             driver=self,
-            encode=commands.encode_batch,
+            encode=self.versions.encode_batch,
             open_command=lambda session: commands.open_session(self.machine.applied_index),
             is_session_expired=results.is_session_expired,
             new_session_id=self.new_id,
@@ -129,7 +130,6 @@ class Group:
             storage_full=self.storage_full,
         )
         self.space = self.submitter.proposer.space
-        self.versions = CommandVersions(self)
         self.once = HostIdempotentProposer(self, self.versions)
         self.waiting_updates: dict[Any, Any] = {}
         """The calls that wait for each key: see `shared_updates.py`."""
