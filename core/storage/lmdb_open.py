@@ -72,8 +72,9 @@ class OpenStore:
         return _command_version(self.facts)
 
     def require_commands(self, version: int) -> None:
-        """Add the command version to the record that the next `put_redo_mark` stores."""
-        self.facts = {**self.facts, _COMMANDS: version, _RELEASE: VERSION}
+        """Set the command version, or 0 for any, that the next `put_redo_mark` stores."""
+        required = {_COMMANDS: version, _RELEASE: VERSION} if version else {}
+        self.facts = _without_commands(self.facts) | required
 
     @property
     def redo_mark(self) -> RedoCheckpoint | None:
@@ -226,6 +227,10 @@ def _without_mark(facts: Mapping[str, object]) -> dict[str, object]:
     return {name: fact for name, fact in facts.items() if name != _REDO}
 
 
+def _without_commands(facts: Mapping[str, object]) -> dict[str, object]:
+    return {name: fact for name, fact in facts.items() if name not in (_COMMANDS, _RELEASE)}
+
+
 def _command_version(facts: Mapping[str, object]) -> int:
     return int(str(facts.get(_COMMANDS, 0)))
 
@@ -244,7 +249,7 @@ def _check_format(
             f"{found[_COMMANDS]}, and quorate {VERSION} supports only {COMMAND_VERSION}: install "
             f"the newer release again. {KEEP_FOLDER}"
         )
-    if {name: fact for name, fact in found.items() if name not in (_COMMANDS, _RELEASE)} != wanted:
+    if _without_commands(found) != wanted:
         raise WrongDataFolder(
             f"{folder} has store format {found}, this program needs {dict(wanted)}: open it with "
             f"the release that wrote it. {KEEP_FOLDER}"

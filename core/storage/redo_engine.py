@@ -155,7 +155,8 @@ class RedoEngine:
                 self.lmdb.commit_blocking()
         if self._refusal is not None:
             raise self._refusal
-        if self._marked or (self._writer is not None and self._writer.writes):
+        has_new_facts = self._stored_facts is not self.lmdb.store.facts
+        if self._marked or has_new_facts or (self._writer is not None and self._writer.writes):
             outcome: list[Exception | None] = []
             self._begin(outcome.append)
             self._go_through(go_on=False)

@@ -10,12 +10,14 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from quorate.core.clock import SystemClock
+from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.folder import DATA_FILE, remove_tree, sync_folder
 from quorate.core.storage.generations import StateGenerations, copy_durably
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.permissions import FOLDER_MODE
-from quorate.hosts.datadir.folder import LOG, STORES, UNFINISHED
+from quorate.core.storage.redo_engine import RedoEngine
+from quorate.hosts.datadir.folder import LOG, LOG_FORMAT, STORES, UNFINISHED
 
 
 class Disks:
@@ -60,6 +62,15 @@ class Disks:
         (data / UNFINISHED).mkdir(FOLDER_MODE)
         sync_folder(data)
         (data / "state").mkdir(FOLDER_MODE)
+
+    def require_commands(self, data: Path, version: int) -> None:
+        """Make the releases without this command version refuse the closed data folder."""
+        log = RedoEngine(data / LOG, tables=LOG_TABLES, post=None, format_version=LOG_FORMAT)
+        try:
+            log.require_commands(version)
+            log.commit_blocking()
+        finally:
+            log.close()
 
     def finish(self, data: Path) -> None:
         """Allow a host to start from the data folder."""

@@ -30,6 +30,7 @@ from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.format import Part
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.reader import BackupFile, Progress
+from quorate.hosts.backup.records import PAUSE_VERSION
 from quorate.hosts.datadir.folder import LOG, LOG_FORMAT, STORES, STORES_FORMAT, UNFINISHED
 from quorate.hosts.settings.config import check_host_id
 from quorate.hosts.settings.value_checks import checked_path
@@ -289,6 +290,10 @@ class RestoreJob:
         stores.finish(ending["applied"], ending["actors"], bootstrap_entry.ring_of(machine))
         self.close()
         self._found(first, machine.applied_index, machine.applied_term)
+        for host in self._hosts:
+            if paused:
+                self._disks.require_commands(host.folder, PAUSE_VERSION)
+            self._disks.finish(host.folder)
 
     # --- the group's state ------------------------------------------------------------------------
 
@@ -332,8 +337,6 @@ class RestoreJob:
             journal.reset_to(index, term, configuration, generation)
             write_log(log, journal)
         self.close()
-        for host in self._hosts:
-            self._disks.finish(host.folder)
 
     def close(self) -> None:
         """Close what is open; safe to call twice."""

@@ -388,6 +388,7 @@ class Runtime(Hooks):
     def _check_pause(self) -> None:
         was_paused, self.group.is_paused = self.group.is_paused, is_paused(self.group.machine)
         if was_paused and not self.group.is_paused:
+            self.folder.end_pause()
             self.queues.on_stalled()
             self.topics.wake_groups()
             self.agents.parts.timers.on_woke()
