@@ -387,8 +387,9 @@ class KV:
         """Atomically replace a key's value with `fn(value)`.
 
         The update starts again if another writer changes the key first, so `fn` can be called
-        several times. An exception from `fn` propagates to the caller. Calls of one process that
-        wait for the same key share one write. With `request_id` or `retry`, they write in turn.
+        several times. An exception from `fn` propagates to the caller. Each call has its own
+        revision and watch event. Calls of one process that wait for the same key share a commit,
+        unless they have `request_id` or `retry`.
 
         Args:
             key: The key to update.

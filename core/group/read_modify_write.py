@@ -23,6 +23,7 @@ from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import require_start_ms
 from quorate.core.machine import commands, ops, results
+from quorate.core.machine.expiry import TTL_LEASE
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.machine import Machine
@@ -33,6 +34,8 @@ CONFLICTS_MAX = 1000
 """After this many lost compares, a deadline is no longer extended."""
 Modify = Callable[[bytes | None], bytes]
 """Maps an encoded value, or None for a missing key, to the new one."""
+Send = Callable[[Awaitable[Applied], int], Awaitable[Applied]]
+"""Awaits the write of an attempt, given the lease that the key has after that write."""
 
 
 class UpdateTarget(NamedTuple):
@@ -61,6 +64,7 @@ async def change(
     retry: Retry | int | None = None,
     by: int | None = None,
     on_progress: Callable[[], float] | None = None,
+    send: Send = lambda write, _: write,
 ) -> UpdateResult:
     """Replace the key's value with `modify(value)`. Pass `by` if `modify` only adds that amount.
 
@@ -123,7 +127,8 @@ async def change(
         compare = commands.compare(key, "mod", "=", written, ns)
         then = [commands.put(key, encoded, lease, ns), commands.get(key, ns)]
         command = commands.with_uploads(uploads, commands.txn([compare], then))
-        return await propose(command, len(encoded))
+        kept_lease = lease if isinstance(lease, int) else TTL_LEASE
+        return await send(propose(command, len(encoded)), kept_lease)
 
     once = group.once
     name = once.name(request_id, retry)

@@ -1,27 +1,35 @@
-"""Lets the `kv.update` calls of one process that wait for the same key share a write.
+"""Lets the `kv.update` calls of one process that wait for the same key share a commit.
 
 A caller that finds no other writes by itself. Those that arrive meanwhile wait, and their functions
 are then applied in order by a task that belongs to no caller, so cancelling one affects no other.
-A call with a request ID is exclusive: it needs its own write, so that it can be repeated alone.
+Each result is a write of its own, with its own revision and event, but all are sent at once.
+A call with a request ID is exclusive: it writes by itself, so that it can be repeated alone.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Awaitable
 from contextlib import suppress
 from contextvars import Context, copy_context
 from copy import copy
 from functools import partial
-from typing import Any, Final
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import OutcomeUnknown, Timeout, Unavailable
 from quorate.core.group.large_values import is_large
 from quorate.core.group.read_modify_write import Modify, UpdateResult, UpdateTarget, change
+from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
+from quorate.core.machine import commands, results
 from quorate.core.retry import Retry
+from quorate.core.tasks import resolve
 
 SHARED_UPDATES_MAX: Final = 256
+CHAIN_BYTES_MAX: Final = 256 * 1024
+"""A chain ends when its values reach this size, because a conflict wastes all of them."""
 ANSWER_SLACK_S: Final = 0.05
 """A caller waits this long beyond its deadline for the definite outcome of a write in progress."""
 PAUSES_PER_TIMEOUT: Final = 10
@@ -46,7 +54,7 @@ class _KeyQueue:
         self.advanced_at = float("-inf")
         self.refusal: Unavailable | None = None
 
-    async def write(self, callers: list[_Waiter], modify: Modify, *options: Any) -> UpdateResult:
+    async def write(self, callers: list[_Waiter], *args: Any, **options: Any) -> UpdateResult:
         """Call `change` for `callers`, and record for all waiters whether the group answers."""
 
         def advance() -> float:
@@ -54,7 +62,7 @@ class _KeyQueue:
             return max(caller.left_s() for caller in callers)
 
         try:
-            return await change(self.group, self.target, modify, *options, on_progress=advance)
+            return await change(self.group, self.target, *args, on_progress=advance, **options)
         except Exception as error:
             if not isinstance(error, Unavailable):  # a function's error is an answer too
                 advance()
@@ -64,7 +72,7 @@ class _KeyQueue:
 
 
 class _Waiter:
-    """One call. `is_sent` is whether the shared write in progress includes it."""
+    """One call. `is_sent` is whether its write in a chain may still be applied."""
 
     def __init__(self, queue: _KeyQueue, modify: Modify, timeout: float | None) -> None:
         self.modify = partial(copy_context().run, modify)
@@ -72,7 +80,6 @@ class _Waiter:
         self.outcome: asyncio.Future[Outcome] = queue.group.own_loop.create_future()
         self.ended = asyncio.Event()
         self.is_sent = False
-        self.error: BaseException | None = None
         self.timer = queue.group.scheduler.call_later(self.left_s() + ANSWER_SLACK_S, self._check)
 
     def left_s(self) -> float:
@@ -130,7 +137,7 @@ async def update(
 
 
 async def _serve(queue: _KeyQueue) -> None:
-    """Alternate between a shared write and an exclusive one, so that neither kind starves."""
+    """Alternate between a chain and an exclusive write, so that neither kind starves."""
     now, interval_s = queue.group.clock.monotonic, queue.group.seconds(None) / PAUSES_PER_TIMEOUT
     paused_at, rounds = now(), 0
     try:
@@ -149,46 +156,113 @@ async def _serve(queue: _KeyQueue) -> None:
             batch = [waiter for waiter in queue.shared[:SHARED_UPDATES_MAX] if waiter.is_waiting()]
             del queue.shared[:SHARED_UPDATES_MAX]
             if batch:
-                await _write(queue, batch)
-                await asyncio.sleep(0)  # callers in a loop join the next write
+                await _Chain(queue, batch).write()
+                await asyncio.sleep(0)  # callers in a loop join the next chain
     finally:
         del queue.group.waiting_updates[queue.target]
 
 
-async def _write(queue: _KeyQueue, batch: list[_Waiter]) -> None:
-    try:
-        outcome = await queue.write(batch, partial(_apply, batch), max(map(_Waiter.left_s, batch)))
-    except _NothingToWrite:
-        outcome = None
-    except Exception as error:
-        outcome = error
-    for waiter in batch:
-        if not waiter.outcome.done():
-            waiter.outcome.set_result(_outcome_for(waiter, outcome))
+class _Link(NamedTuple):
+    """One write of a chain."""
+
+    waiter: _Waiter
+    value: bytes
+    errors: dict[_Waiter, Outcome]
+    """The errors of functions that saw the value which this write replaces or stores. They count
+    only if it is applied, because that value may otherwise never have been the key's.
+    """
 
 
-def _outcome_for(waiter: _Waiter, shared: Outcome) -> Outcome:
-    if isinstance(shared, BaseException):
-        # A function's own error may rest on a value that was never stored.
-        return None if waiter.error else copy(shared)
-    return shared if waiter.is_sent else waiter.error
+class _Chain:
+    """The writes of a batch, each of which builds on the value of the one before.
 
+    The first compares the revision that was read. The others cannot know a revision in advance, so
+    they compare the value that their function saw. Each is therefore correct by itself, whichever
+    others are lost, reordered or overtaken by another process.
+    """
 
-def _apply(batch: list[_Waiter], data: bytes | None) -> bytes:
-    """Return the value after all functions. Each attempt of the write starts again."""
-    for waiter in batch:
-        waiter.is_sent, waiter.error = False, None
-        if not waiter.is_waiting():
-            continue
+    def __init__(self, queue: _KeyQueue, batch: list[_Waiter]) -> None:
+        self._queue = queue
+        self._batch = batch
+        self._links: list[_Link] = []
+        self._errors: dict[_Waiter, Outcome] = {}
+        self._first_error: BaseException | None = None
+
+    async def write(self) -> None:
+        """Repeat the chain while its first link loses its compare, and requeue the calls left."""
         try:
-            modified = waiter.modify(data)
-        except BaseException as error:
-            waiter.error = error
-            continue
-        if is_large(modified):  # its upload must not delay or fail the others
-            waiter.outcome.set_result(None)
-        else:
-            data, waiter.is_sent = modified, True
-    if data is None or not any(waiter.is_sent for waiter in batch):
-        raise _NothingToWrite
-    return data
+            await self._queue.write(self._batch, self._build, self._left_s(), send=self._send)
+        except _NothingToWrite:
+            _resolve_all(self._errors)
+        except Exception as error:
+            if error is not self._first_error:  # that one says nothing about the other links
+                _resolve_all({waiter: copy(error) for waiter in self._batch})
+        self._queue.shared[:0] = [waiter for waiter in self._batch if waiter.is_waiting()]
+
+    def _left_s(self) -> float:
+        return max(map(_Waiter.left_s, self._batch))
+
+    def _build(self, data: bytes | None) -> bytes:
+        """Apply the functions in order, and return the first value to write."""
+        self._links = []
+        self._errors = {}
+        size_bytes = 0
+        for waiter in self._batch:
+            if size_bytes >= CHAIN_BYTES_MAX or not waiter.is_waiting():
+                continue
+            try:
+                value = waiter.modify(data)
+            except BaseException as error:
+                self._errors[waiter] = error
+                continue
+            if is_large(value):  # its upload must not delay or fail the others
+                waiter.outcome.set_result(None)
+                continue
+            if self._links:
+                self._errors = {}
+            self._links.append(_Link(waiter, value, self._errors))
+            waiter.is_sent = True
+            size_bytes += len(value)
+            data = value
+        if not self._links:
+            raise _NothingToWrite
+        return self._links[0].value
+
+    async def _send(self, first: Awaitable[Applied], lease: int) -> Applied:
+        """Send all links in one iteration of the event loop, so that they share a commit."""
+        ns, key, _ = self._queue.target
+        left_s = self._left_s()
+        writes = [first]
+        for before, link in pairwise(self._links):
+            compares = [
+                commands.compare(key, "value", "=", before.value, ns),
+                commands.compare(key, "lease", "=", lease, ns),
+            ]
+            command = commands.txn(compares, [commands.put(key, link.value, lease, ns)])
+            size_bytes = len(before.value) + len(link.value) + 3 * len(key) + 64
+            writes.append(self._queue.group.propose(command, size_bytes, left_s))
+        settling = map(self._settle, self._links, writes)
+        outcome, *_ = await asyncio.gather(*settling, return_exceptions=True)
+        if isinstance(outcome, BaseException):
+            self._first_error = outcome
+            raise outcome
+        return outcome
+
+    async def _settle(self, link: _Link, write: Awaitable[Applied]) -> Applied:
+        """Answer a link's callers, unless it has lost its compare."""
+        try:
+            index, term, answer = applied = await write
+            revision, held, _ = results.raise_for(answer, f"change {self._queue.target.key!r}")
+        except Exception as error:
+            resolve(link.waiter.outcome, copy(error))
+            raise
+        link.waiter.is_sent = False
+        if held:
+            resolve(link.waiter.outcome, UpdateResult(term, index, revision, None))
+            _resolve_all(link.errors)
+        return applied
+
+
+def _resolve_all(outcomes: dict[_Waiter, Outcome]) -> None:
+    for waiter, outcome in outcomes.items():
+        resolve(waiter.outcome, outcome)

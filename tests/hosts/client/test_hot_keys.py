@@ -12,7 +12,7 @@ pytestmark = pytest.mark.processes
 
 
 @scenario
-async def test_increments_fall_back_and_updates_share_a_write():
+async def test_increments_fall_back_and_updates_have_their_own_revisions():
     async with connected() as (_, client):
         kv = client.kv
         with patch.object(Group, "may_use", return_value=False):
@@ -20,6 +20,7 @@ async def test_increments_fall_back_and_updates_share_a_write():
             assert [await kv.increment("n"), await kv.increment("n", retry=3)] == [2, 3]
         assert await kv.increment("n", request_id="r", ttl=600) == 1
         assert await kv.increment("n", retry=3, ttl=600) == 4
-        await asyncio.gather(*(kv.update("n", lambda total: total + 1) for _ in range(10)))
+        updates = (kv.update("n", lambda total: total + 1) for _ in range(10))
+        assert len({receipt.revision for receipt in await asyncio.gather(*updates)}) == 10
         record = await kv.get_record("n")
-        assert (record.value, record.version) == (14, 6)
+        assert (record.value, record.version) == (14, 14)

@@ -1,4 +1,4 @@
-"""An increment is one command, waiting updates share a write, and so does a limit's first take."""
+"""An increment is one command, and waiting updates or a limit's first take share a commit."""
 
 import asyncio
 from contextvars import ContextVar
@@ -98,7 +98,7 @@ async def test_an_increment_counts_as_data_and_a_backup_keeps_its_result(cluster
 
 
 @scenario()
-async def test_updates_share_a_write_and_keep_their_errors_and_contexts(cluster, a, b, c):
+async def test_updates_share_a_commit_and_keep_their_errors_and_contexts(cluster, a, b, c):
     async def call(number):
         caller.set(number)
         return await b.kv.update("k", modify, default=[])
@@ -109,10 +109,12 @@ async def test_updates_share_a_write_and_keep_their_errors_and_contexts(cluster,
             raise KeyError
         return object() if caller.get() == 3 else items
 
-    kinds = [type(outcome).__name__ for outcome in await outcomes(*map(call, range(5)))]
+    ends = await outcomes(*map(call, range(5)))
+    kinds = [type(outcome).__name__ for outcome in ends]
     assert kinds == ["Receipt", "Receipt", "KeyError", "UsageError", "Receipt"]
+    assert ends[1].index == ends[4].index
     record = await b.kv.get_record("k")
-    assert (record.value, record.version) == ([0, 1, 4], 2)
+    assert (record.value, record.version) == ([0, 1, 4], 3)
     assert not b.runtime.group.waiting_updates
 
 
@@ -199,7 +201,12 @@ def own_shape(request, shape, command, once=commands.once):
     return once(request, command[0], command)
 
 
-SHARING = test_updates_share_a_write_and_keep_their_errors_and_contexts
+def give_receipts(errors):
+    for waiter in errors:
+        shared_updates.resolve(waiter.outcome, read_modify_write.UpdateResult(1, 1, 1, None))
+
+
+SHARING = test_updates_share_a_commit_and_keep_their_errors_and_contexts
 TIMEOUTS = test_each_update_has_its_own_timeout_and_a_truthful_outcome
 BUGS = [
     (Group, "may_use", lambda *_: False, test_an_increment_is_one_command),
@@ -220,7 +227,7 @@ BUGS = [
     ),
     (shared_updates, "update", read_modify_write.change, SHARING),
     (shared_updates, "copy_context", shared_updates.Context, SHARING),
-    (shared_updates, "_outcome_for", lambda _, shared: shared, SHARING),
+    (shared_updates, "_resolve_all", give_receipts, SHARING),
     (
         shared_updates._Waiter,
         "is_waiting",
