@@ -4,7 +4,7 @@ from typing import Final
 
 VERSION = "0.4.0"
 
-COMMAND_VERSION: Final = 10
+COMMAND_VERSION: Final = 11
 """The newest version of the log's commands. `core/machine/commands.py` lists the versions."""
 
 GUARDED_VERSION: Final = 8

@@ -24,7 +24,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.group.space_quota import SMALL_BYTES
-from quorate.core.machine.commands import JOBS_VERSION
+from quorate.core.machine.commands import FILLING_PUT_VERSION, JOBS_VERSION
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import (
     OUTBOX,
@@ -62,6 +62,12 @@ TIMEOUT_STEP_S: Final = 0.05
 """Calls share a command, and so a deadline, only if their timeouts differ by less than this."""
 BATCH: Final = BatchLimits(job_commands.JOBS_MAX, 128 * 1024, TIMEOUT_STEP_S)
 """A larger command would save nothing, and hold up other writes on a slow link."""
+QUICK_SLACK_S: Final = 0.005
+"""Allows for the differences between the hosts' estimates of the cluster time."""
+QUICK_MAX_S: Final = 0.5
+"""A job that takes longer is never quick, however slow commits are."""
+QUICK_MEMORY_MS: Final = 2000
+"""After a pause this long, earlier jobs say nothing about the next ones."""
 BatchKey = tuple[str, int]
 """A queue and a timeout in steps, so that calls with different timeouts fill parallel batches."""
 PLAIN: Final = PutOptions("normal", 0, None)
@@ -218,17 +224,33 @@ class Jobs:
     async def _put_batch(
         self, key: BatchKey, puts: list[Put], left_s: float
     ) -> Iterable[NotAdded | None]:
-        outcomes = await self._send_puts(left_s, key[0], puts)
+        # Each process that gets a share reports it with a command of its own. The callers then get
+        # their results at different times, so their next batches are smaller, and are split again.
+        fills = len(puts) > 1 and self._has_quick_jobs(key[0])
+        outcomes = await self._send_puts(left_s, key[0], puts, fills=fills)
         return map(outcomes.get, range(len(puts)))
 
-    async def _send_puts(self, left_s: float, queue: str, puts: list[Put]) -> dict[int, NotAdded]:
+    def _has_quick_jobs(self, queue: str) -> bool:
+        """Return whether the queue's latest job took only as long as a few commits."""
+        group = self._group
+        times = group.machine.jobs.last_result(queue)
+        if times is None or not group.versions.may_use(FILLING_PUT_VERSION):
+            return False
+        put_ms, done_ms = times
+        limit_s = min(group.submitter.proposer.silence_s + QUICK_SLACK_S, QUICK_MAX_S)
+        is_recent = group.time.now_ms() - done_ms < QUICK_MEMORY_MS
+        return is_recent and done_ms - put_ms <= limit_s * 1000
+
+    async def _send_puts(
+        self, left_s: float, queue: str, puts: list[Put], *, fills: bool = False
+    ) -> dict[int, NotAdded]:
         jobs, declared, last = [job for job, _ in puts], dict[str, Any](), None
         for _, options in puts:
             if options and options is not last:
                 declared, last = declared | unset_options(options, declared), options
         self._waits.withdraw_unreachable(queue)
         refused, known = await self._write(
-            left_s, lambda by, s: by.put(s, queue, jobs, declared or None)
+            left_s, lambda by, s: by.put(s, queue, jobs, declared or None, fills=fills)
         )
         outcomes: dict[int, NotAdded] = dict.fromkeys(refused, "full")
         for at in known:

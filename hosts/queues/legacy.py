@@ -211,9 +211,15 @@ class LegacyWrites(Writes):
                 return
 
     async def put(
-        self, left_s: float, queue: str, jobs: Sequence[NewJob], declared: dict[str, Any] | None
+        self,
+        left_s: float,
+        queue: str,
+        jobs: Sequence[NewJob],
+        declared: dict[str, Any] | None,
+        *,
+        fills: bool,
     ) -> tuple[Sequence[int], Sequence[int]]:
-        """`declared` is ignored, because no queue can be deleted yet."""
+        """`declared` and `fills` are ignored, because there are no deletions or offers yet."""
         left, group = self._deadline(left_s), self._group
         if not group.time.era and any(options and options.delay_ms for _, _, options in jobs):
             await group.sync_time(left())  # after a restart, this host's time is behind

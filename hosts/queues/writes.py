@@ -69,10 +69,16 @@ class Writes:
         await self._propose(left_s, job_commands.set_rules(queue, rules))
 
     async def put(
-        self, left_s: float, queue: str, jobs: Sequence[NewJob], declared: dict[str, Any] | None
+        self,
+        left_s: float,
+        queue: str,
+        jobs: Sequence[NewJob],
+        declared: dict[str, Any] | None,
+        *,
+        fills: bool,
     ) -> tuple[Sequence[int], Sequence[int]]:
         """Add jobs. Return the positions of those that had no room, and of those that exist."""
-        command = job_commands.put(queue, self._group.time.now_ms(), jobs, declared)
+        command = job_commands.put(queue, self._group.time.now_ms(), jobs, declared, fills=fills)
         size_bytes = _size_of_command(declared) + sum(map(size_of_job, jobs))
         if uploads := [job[1] for job in jobs if job[1][:_MAGIC_BYTES] == MAGIC]:
             command = with_uploads(uploads, command)

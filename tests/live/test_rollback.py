@@ -87,19 +87,24 @@ def test_an_upgrade_from_f6475690_can_be_rolled_back(tmp_path):
     assert is_refused(old, folder) == (limit < COMMAND_VERSION)
 
 
-def test_an_upgrade_from_650d17a1_can_be_rolled_back_at_any_time(tmp_path):
+def test_a_postponed_upgrade_from_650d17a1_can_be_rolled_back(tmp_path):
     old, folder, backup = source_tree("650d17a1"), tmp_path / "a", str(tmp_path / "new.backup")
+    limit = COMMAND_VERSIONS["650d17a1"]
+    settings = {"command_version_max": limit}
     run(old, folder, "1")
-    assert run(ROOT, folder, "2", large=True)["version"] == COMMAND_VERSIONS["650d17a1"]
+    assert run(ROOT, folder, "2", settings=settings, large=True)["version"] == limit
     assert run(old, folder, "3")["jobs"] == ["1", "2", "3"]
 
-    run(ROOT, folder, "4", finalize=True, backup=backup)
+    run(ROOT, folder, "4", settings=settings, backup=backup)
     restored = tmp_path / "restored" / "a"
     done = run_python(old, "-m", "quorate", "restore", backup, "--data", restored)
     assert done.returncode == 0, done.stderr
     for data in (folder, restored):
         rolled_back = run(old, data, "5")
         assert (rolled_back["jobs"], rolled_back["large"]) == (["1", "2", "3", "4", "5"], 1)
+
+    assert run(ROOT, folder, "6", finalize=True)["version"] == COMMAND_VERSION
+    assert is_refused(old, folder)
 
 
 @pytest.mark.parametrize("commit", RELEASES)

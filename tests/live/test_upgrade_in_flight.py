@@ -186,13 +186,6 @@ async def upgrade_at_once(deployment, released):
     await replace_hosts(deployment, ROOT)
 
 
-async def roll_back_without_postponing(deployment, released):
-    """For a release with this command version, which can return after a complete upgrade."""
-    await replace_hosts(deployment, ROOT)
-    await asyncio.sleep(DELAY_S)
-    await replace_hosts(deployment, released)
-
-
 async def roll_back_and_finalize(deployment, released):
     limit = COMMAND_VERSIONS[released.name]
     await replace_hosts(deployment, ROOT, command_version_max=limit)
@@ -255,7 +248,7 @@ SOAK = pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make so
         ("c28c9a2", "abc", upgrade_at_once),
         ("faa06acc", "abc", roll_back_and_finalize),
         ("f6475690", "abc", roll_back_and_finalize),
-        ("650d17a1", "abc", roll_back_without_postponing),
+        ("650d17a1", "abc", roll_back_and_finalize),
         pytest.param("c28c9a2", "abc", roll_back_and_finalize, marks=SOAK),
         pytest.param("faa06acc", "abcde", roll_back_and_finalize, marks=SOAK),
     ],

@@ -96,13 +96,21 @@ class Take(NamedTuple):
 
 
 def put(
-    queue: str, now_ms: int, jobs: Sequence[NewJob], declared: dict[str, Any] | None = None
+    queue: str,
+    now_ms: int,
+    jobs: Sequence[NewJob],
+    declared: dict[str, Any] | None = None,
+    *,
+    fills: bool = False,
 ) -> Command:
     """Add jobs. A job whose ID exists is left as it is.
 
     First store those of the `declared` options that nobody has set since the queue was deleted.
+    With `fills`, which needs `FILLING_PUT_VERSION`, the idle processes do not share the jobs: each
+    gets as many as it has room for before the next gets any.
     """
-    return (ops.JOBS_PUT, queue, now_ms, jobs, declared)
+    command = (ops.JOBS_PUT, queue, now_ms, jobs, declared)
+    return (*command, True) if fills else command
 
 
 def outbox_key(queue: str, id_: str) -> str:
@@ -236,7 +244,7 @@ def _total(size_bytes: int) -> None:
 
 
 def _put(command: Sequence[Any]) -> None:
-    *rest, declared = command
+    *rest, declared = command[:-1] if len(command) == 7 and command[6] is True else command
     _deliver(rest)
     if declared is not None:
         check_rules(declared)

@@ -128,7 +128,7 @@ class JobApplier:
 
     def put(self, command: list[Any]) -> Result:
         """[revision, the positions of the jobs that had no room, those of known IDs if any]"""
-        _, _, name, now_ms, jobs, declared = command
+        _, _, name, now_ms, jobs, declared, *fills = command
         table = self._table
         revision, queue, refused = table.begin(), table.open(name, now_ms), list[int]()
         if declared:
@@ -137,7 +137,7 @@ class JobApplier:
         # `at_us` orders the jobs, so it must increase even if the senders' clocks differ.
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
         known: list[int] = []
-        idle = self._idle_workers(queue)
+        idle = self._idle_workers(queue, fills=bool(fills))
         if len({Options(*options).priority if options else _NORMAL for _, _, options in jobs}) > 1:
             idle.close()  # a take chooses among priorities, and offers go by position
         for position, (id_, value, options) in enumerate(jobs):
@@ -173,12 +173,12 @@ class JobApplier:
             return [revision, refused, known]
         return [revision, refused]
 
-    def _idle_workers(self, queue: Queue) -> Generator[tuple[Waiter, list[str]]]:
+    def _idle_workers(self, queue: Queue, *, fills: bool) -> Generator[tuple[Waiter, list[str]]]:
         """Yield the waiter of each new job that is to be offered, and the list for the job's ID."""
         stage = queue.stages.get(0)
         if not stage or stage.available or queue.rules.of_stage(0).tries < OFFER_TRIES_MIN:
             return
-        is_shared = self._table.version() >= SHARED_BATCH_VERSION
+        is_shared = not fills and self._table.version() >= SHARED_BATCH_VERSION
         turns: deque[tuple[Waiter, list[str]]] = deque()
         for id_, waiter in list(stage.waiters.items()):
             if not waiter.unfilled:
@@ -211,6 +211,10 @@ class JobApplier:
         _, _, name, now_ms, reports, take, *host = command
         table = self._table
         revision, queue = table.begin(), table.open(name, now_ms)
+        if reports:
+            id_, _, verb, _ = reports[-1]
+            job = table.find(queue, id_) if verb in RESULTS else None
+            queue.last_result = job and (job[0].at_us // 1000, now_ms)
         lost = self._report(queue, reports, now_ms)
         taken = [] if take is None else self._take(queue, Take(*take), now_ms, len(reports), *host)
         table.end()

@@ -414,3 +414,8 @@ def test_a_take_with_several_reports_is_not_cut_to_a_share(finished: str, expect
     reports = [(id_, harness.machine.jobs.row("q", id_).token, "done", b"r") for id_ in finished]
     request = jc.Take(0, 6, 500, next(_takers), waiter=1)
     assert len(harness.do(jc.exchange("q", NOW, reports, request))[2]) == expected
+
+
+@pytest.mark.parametrize("extra", [(False,), (1,), (True, True)])
+def test_a_put_with_an_invalid_trailing_field_is_malformed(extra: tuple[object, ...]) -> None:
+    assert MachineHarness().do((*jc.put("q", NOW, [("a", b"v", None)]), *extra)) == MALFORMED

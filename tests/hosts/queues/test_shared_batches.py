@@ -1,4 +1,7 @@
-"""Idle processes share a batch of jobs, whether the jobs are offered or taken."""
+"""Idle processes share a batch of jobs, whether the jobs are offered or taken.
+
+The exception is a batch of concurrent puts just after quick jobs, which fills one process.
+"""
 
 import asyncio
 from collections import Counter
@@ -8,9 +11,10 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine import limits
-from quorate.core.machine.commands import SHARED_BATCH_VERSION
+from quorate.core.machine.commands import FILLING_PUT_VERSION, SHARED_BATCH_VERSION
 from quorate.core.machine.jobs import table
-from quorate.hosts.queues import fetcher
+from quorate.hosts.queues import fetcher, job_service
+from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, with_and_without_bug
 from tests.scenarios import FAST
@@ -70,3 +74,66 @@ async def test_a_batch_after_a_long_pause_is_shared(is_injected, monkeypatch):
         monkeypatch.setattr(fetcher, "REJOIN_S", fetcher.REJOIN_S / 200)
     with fails_if(is_injected):
         assert await shares(6, idle_s=10) == [2, 2, 2]
+
+
+async def shares_after(earlier_s, *, hosts=4, idle_s=0.05, is_one_call=False, **settings):
+    """Run jobs of these durations, and return how eight slow jobs then spread over the hosts."""
+    started = Counter()
+
+    async def handle(host_id, seconds):
+        started[host_id] += 1
+        await pause(seconds)
+
+    async with VirtualCluster.local(hosts, **FAST, **settings) as cluster:
+        workers = [
+            asyncio.create_task(host.queue("q").work(partial(handle, name), concurrency=8))
+            for name, host in cluster.hosts.items()
+        ]
+        queue = cluster.hosts["a"].queue("q")
+        await pause(1)
+        for seconds in earlier_s:
+            await (await queue.put(seconds))
+        await pause(idle_s)
+        started.clear()
+        if is_one_call:
+            await queue.put_many([2] * 8)
+        else:
+            await asyncio.gather(*(queue.put(2) for _ in range(8)))
+        await pause(1)
+        for worker in workers:
+            worker.cancel()
+        await asyncio.gather(*workers, return_exceptions=True)
+    return sorted(started.values())
+
+
+@pytest.mark.parametrize("hosts", [3, 5])
+async def test_concurrent_puts_after_quick_jobs_fill_one_process(hosts):
+    assert await shares_after([1, 0], hosts=hosts) == [8]
+
+
+SHARED = {
+    "new queue": {"earlier_s": []},
+    "slow job": {"earlier_s": [0, 0.3]},
+    "pause": {"earlier_s": [0], "idle_s": 3},
+    "put_many": {"earlier_s": [0], "is_one_call": True},
+    "older version": {"earlier_s": [0], "command_version_max": FILLING_PUT_VERSION - 1},
+}
+
+
+@pytest.mark.parametrize("case", SHARED)
+async def test_eight_slow_jobs_reach_four_idle_processes(case):
+    assert await shares_after(**SHARED[case]) == [2, 2, 2, 2]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "case"),
+    [
+        ("QUICK_SLACK_S", 1, "slow job"),
+        ("QUICK_MEMORY_MS", 60_000, "pause"),
+        ("FILLING_PUT_VERSION", SHARED_BATCH_VERSION, "older version"),
+    ],
+)
+def test_a_put_that_fills_too_readily_is_caught(name, value, case, monkeypatch):
+    monkeypatch.setattr(job_service, name, value)
+    with pytest.raises(AssertionError):
+        run_test(test_eight_slow_jobs_reach_four_idle_processes, case=case)
