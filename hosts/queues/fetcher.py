@@ -92,6 +92,7 @@ class JobFetcher:
         self._confirming: asyncio.TimerHandle | None = None
         """Set from an offer until the next request."""
         self._head_start_until = 0.0
+        self._rejoin(None)
         self._renew_waiter()
         self._task = start_task(self._loop, self._run(), name=f"queue {queue}")
         self._task.add_done_callback(self._end)  # in case it is cancelled before it starts
@@ -177,6 +178,7 @@ class JobFetcher:
         if self._has_ended:
             return
         self._has_ended = True
+        self._rejoining.cancel()
         self._on_idle()
         if self._capacity:
             self._capacity.blocked.pop(self.wake, None)
@@ -212,12 +214,10 @@ class JobFetcher:
         asked_at = self._loop.time()
         turn = asyncio.ensure_future(source.turn(self._queue, terms.stage, terms.waiter))
         turn.add_done_callback(lambda _: woken.done() or woken.set_result(None))
-        rejoin = self._loop.call_later(REJOIN_S, self._rejoin)
         try:
             if not turn.done():
                 await woken
         finally:
-            rejoin.cancel()
             is_done = not turn.cancel()
         if not is_done:
             return woken.result()
@@ -229,9 +229,11 @@ class JobFetcher:
             await asyncio.sleep(HEAD_START_S)
         return result
 
-    def _rejoin(self) -> None:
-        if len(self._waiting) > 1:
+    def _rejoin(self, earlier_wait: object) -> None:
+        """Repeat the take if one wait has lasted since the last call. It saves a timer per job."""
+        if earlier_wait is self._woken and len(self._waiting) > 1:
             self.wake(job_commands.FIRST)
+        self._rejoining = self._loop.call_later(REJOIN_S / 2, self._rejoin, self._woken)
 
     def _accept(self, jobs: list[View]) -> None:
         """Start offered jobs at once. Their confirmation follows."""
