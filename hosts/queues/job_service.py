@@ -62,12 +62,12 @@ TIMEOUT_STEP_S: Final = 0.05
 """Calls share a command, and so a deadline, only if their timeouts differ by less than this."""
 BATCH: Final = BatchLimits(job_commands.JOBS_MAX, 128 * 1024, TIMEOUT_STEP_S)
 """A larger command would save nothing, and hold up other writes on a slow link."""
-QUICK_SLACK_S: Final = 0.005
-"""Allows for the differences between the hosts' estimates of the cluster time."""
+QUICK_JOB_S: Final = 0.002
+"""Quick jobs take at most this long each, in addition to four commit latencies for all of them."""
 QUICK_MAX_S: Final = 0.5
 """A job that takes longer is never quick, however slow commits are."""
-QUICK_MEMORY_MS: Final = 2000
-"""After a pause this long, earlier jobs say nothing about the next ones."""
+QUICK_MEMORY_MS: Final = 250
+"""For each put of a batch, how long quick jobs are remembered. Sharing costs a large batch more."""
 BatchKey = tuple[str, int]
 """A queue and a timeout in steps, so that calls with different timeouts fill parallel batches."""
 PLAIN: Final = PutOptions("normal", 0, None)
@@ -225,20 +225,20 @@ class Jobs:
         self, key: BatchKey, puts: list[Put], left_s: float
     ) -> Iterable[NotAdded | None]:
         # Each process that gets a share reports it with a command of its own. The callers then get
-        # their results at different times, so their next batches are smaller, and are split again.
-        fills = len(puts) > 1 and self._has_quick_jobs(key[0])
+        # their results at different times, so all their later batches are smaller.
+        fills = len(puts) > 1 and self._had_quick_jobs(key[0], len(puts) * QUICK_MEMORY_MS)
         outcomes = await self._send_puts(left_s, key[0], puts, fills=fills)
         return map(outcomes.get, range(len(puts)))
 
-    def _has_quick_jobs(self, queue: str) -> bool:
-        """Return whether the queue's latest job took only as long as a few commits."""
+    def _had_quick_jobs(self, queue: str, within_ms: int) -> bool:
+        """Return whether the queue's latest jobs were quick, and the group can make use of that."""
         group = self._group
-        times = group.machine.jobs.last_result(queue)
-        if times is None or not group.versions.may_use(FILLING_PUT_VERSION):
+        latest = group.machine.jobs.last_results(queue)
+        if latest is None or not group.versions.may_use(FILLING_PUT_VERSION):
             return False
-        put_ms, done_ms = times
-        limit_s = min(group.submitter.proposer.silence_s + QUICK_SLACK_S, QUICK_MAX_S)
-        is_recent = group.time.now_ms() - done_ms < QUICK_MEMORY_MS
+        put_ms, done_ms, count = latest
+        limit_s = min(group.submitter.proposer.silence_s + count * QUICK_JOB_S, QUICK_MAX_S)
+        is_recent = group.time.now_ms() - done_ms < within_ms
         return is_recent and done_ms - put_ms <= limit_s * 1000
 
     async def _send_puts(

@@ -61,9 +61,9 @@ class JobReads:
     def rules(self, queue: str) -> QueueRules:
         return self._table.queue(queue).rules
 
-    def last_result(self, queue: str) -> tuple[int, int] | None:
-        """See `Queue.last_result`."""
-        return self._table.queue(queue).last_result
+    def last_results(self, queue: str) -> tuple[int, int, int] | None:
+        """See `Queue.last_results`."""
+        return self._table.queue(queue).last_results
 
     def unset(self, queue: str, options: dict[str, Any]) -> dict[str, Any]:
         """Return those of the given options that nobody has set since the queue was deleted."""

@@ -214,7 +214,7 @@ class JobApplier:
         if reports:
             id_, _, verb, _ = reports[-1]
             job = table.find(queue, id_) if verb in RESULTS else None
-            queue.last_result = job and (job[0].at_us // 1000, now_ms)
+            queue.last_results = job and (job[0].at_us // 1000, now_ms, len(reports))
         lost = self._report(queue, reports, now_ms)
         taken = [] if take is None else self._take(queue, Take(*take), now_ms, len(reports), *host)
         table.end()

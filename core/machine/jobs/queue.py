@@ -213,9 +213,9 @@ class Queue:
         self.failures_total: int = failures
         self.done_total = 0
         """The jobs that were finished since this object was loaded. It is not stored."""
-        self.last_result: tuple[int, int] | None = None
-        """If the last report was a result: when its job was put, and when it was sent, in ms.
-        It is not stored, so no command may depend on it.
+        self.last_results: tuple[int, int, int] | None = None
+        """If the last report was a result: when its job was put and when it was sent, in ms, and
+        how many reports its command had. It is not stored, so no command may depend on it.
         """
         self.rows: int = rows
         """The number of jobs in the table, with those that are done."""

@@ -128,7 +128,7 @@ async def test_eight_slow_jobs_reach_four_idle_processes(case):
 @pytest.mark.parametrize(
     ("name", "value", "case"),
     [
-        ("QUICK_SLACK_S", 1, "slow job"),
+        ("QUICK_JOB_S", 1, "slow job"),
         ("QUICK_MEMORY_MS", 60_000, "pause"),
         ("FILLING_PUT_VERSION", SHARED_BATCH_VERSION, "older version"),
     ],
