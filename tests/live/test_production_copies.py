@@ -9,7 +9,8 @@ import pytest
 import quorate
 from quorate.core.group import txn
 from quorate.core.machine.limits import REQUEST_OVERHEAD_BYTES
-from quorate.core.machine.store import REQUESTS
+from quorate.core.machine.store import EVENTS, REQUESTS
+from quorate.hosts.backup import erasure
 from quorate.hosts.cli import dispatch
 from quorate.hosts.cli.parser import parse
 from tests.scenarios import run_real
@@ -221,7 +222,8 @@ def test_a_watch_resumes_after_a_restore_only_with_the_history(tmp_path, transpo
                 words = ["backup", str(tmp_path / "backup"), "--admin", host.admin_address]
                 args = parse(words + ["--history"] * history)
                 assert await dispatch.run(args) == 0
-        assert (b"secret-" in (tmp_path / "backup").read_bytes()) == history
+        assert (b"secret-tea" in (tmp_path / "backup").read_bytes()) == history, "deleted values"
+        assert (b"secret-large" in (tmp_path / "backup").read_bytes()) == history, "deleted values"
         async with restore(tmp_path)() as host, quorate.connect(host.admin_address) as client:
             await host.ready(30)
             for user in (host, client):
@@ -237,3 +239,14 @@ def test_a_watch_resumes_after_a_restore_only_with_the_history(tmp_path, transpo
         return [(event.kind, event.key, event.value, event.revision) for event in events]
 
     run_real(scenario())
+
+
+def test_injected_bug_a_backup_with_the_history_omits_its_events(tmp_path, monkeypatch):
+    table_piece = erasure.table_piece
+
+    def without_events(table, *arguments):
+        return ([], None) if table == EVENTS else table_piece(table, *arguments)
+
+    monkeypatch.setattr(erasure, "table_piece", without_events)
+    with pytest.raises(AssertionError, match="deleted values"):
+        test_a_watch_resumes_after_a_restore_only_with_the_history(tmp_path, "host", history=True)
