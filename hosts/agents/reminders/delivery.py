@@ -374,7 +374,9 @@ class Deliveries:
         """Have the next turn of this delivery make it a dead letter, without running user code."""
         self._counts["told"] += 1
         delivery.why_dead = writable(describe_error(error)[:WHY_CHARS_MAX])
-        self._group.failures.failed("messages", f"{self._name(delivery)} was dead-lettered", error)
+        text = f"{self._name(delivery)} was dead-lettered"
+        self._group.failures.failed("messages", text, error)
+        self._context.on_problem(f"{text}: {delivery.why_dead}")
 
     def _name(self, delivery: Delivery) -> str:
         return f"{self.what} {delivery.key!r} of agent {delivery.name!r}"

@@ -437,6 +437,7 @@ class Children:
             if error is not None:
                 text = f"run {self.journal.id!r} cannot send a message to agent {tell.agent!r}"
                 self._group.failures.failed("messages", text, error)
+                self._context.on_problem(f"{text}: {error}")
             return True
 
         if self.link(name) is None:

@@ -12,6 +12,7 @@ from quorate.core.error_logging import LINES_MAX
 from quorate.core.group.group import Group
 from quorate.hosts.agents.runs import execution
 from quorate.hosts.api.formatting import run_timeline
+from quorate.hosts.logs.reporter import Reporter
 from tests.async_tests import run_test
 from tests.hosts.operate.failures import Stuck, line_of, start_stuck
 from tests.hosts.operate.failures import failures as failures
@@ -42,6 +43,18 @@ class Saga(quorate.Agent):
     async def charge(self, seconds):
         await quorate.step("charge", sleep, seconds, undo=disconnect)
         await quorate.receive("go")
+
+
+class Careless(quorate.Agent):
+    async def prepare(self):
+        await self.remind("bill", after=2, retry=1)
+
+    async def on_reminder(self, id, data):
+        raise ValueError("no reminders")
+
+
+async def refuse_order(message):
+    raise ValueError("no orders")
 
 
 def total(cluster, kind):
@@ -94,6 +107,29 @@ async def test_a_flood_is_summarised_and_hides_no_other_error(failures, caplog):
         assert len(failures("INFO")) == LINES_MAX and total(cluster, "runs") == 31
         assert (await host.health()).level == "ok"
     assert failures()[-1].startswith("20 more")
+
+
+async def test_a_dead_letter_is_also_a_problem_event(failures, caplog):
+    """Alerts that were written for 0.2.0 filter on the event."""
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        await (await host.agents.start(Careless, "careless")).prepare()
+        await host.topic("orders").publish("paid", 1)
+        group = host.topic("orders").watch(group="billing", after=0, retry=1)
+        worker = asyncio.create_task(group.work(refuse_order))
+        await sleep(5)
+        worker.cancel()
+        events = [getattr(record, "quorate_event", {}) for record in caplog.records]
+        problems = [event["text"] for event in events if event.get("kind") == "problem"]
+        assert len(problems) == 2, "an event is missing"
+        assert "group 'billing'" in problems[0] and "no reminders" in problems[1]
+        assert len(failures()) == total(cluster, "messages") == 2
+
+
+def test_injected_bug_a_dead_letter_is_no_event(monkeypatch, failures, caplog):
+    monkeypatch.setattr(Reporter, "_on_problem", lambda *_: None)
+    with pytest.raises(AssertionError, match="an event is missing"):
+        run_test(test_a_dead_letter_is_also_a_problem_event, failures=failures, caplog=caplog)
 
 
 async def test_jobs_that_no_handler_fails_are_logged_once(failures):

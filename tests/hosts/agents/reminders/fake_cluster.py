@@ -123,7 +123,6 @@ class MiniEngine:
         self.host_id = host.name
         self.now = host.group.clock.monotonic
         self.problems: list[str] = []
-        self.group.failures.failed = lambda _, text, cause: self.problems.append(f"{text}: {cause}")
         loop: Any = harness.mini.loop
         self.gate = TurnGate(loop, self.now)
         self.mailboxes = LineStatistics()
