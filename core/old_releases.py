@@ -53,13 +53,14 @@ _NEWER_FEATURES: Final = {
         "Chat.history(newest=) needs quorate 0.3.0"
     ),
     r"chat .* has no setting 'retry'": "a chat's retry= needs quorate 0.3.0",
-    r"status='open': (use|expected) one of waiting": "status='open' needs quorate 0.3.0",
+    r"status='open': (use|expected) one of waiting, running, suspended": (
+        "status='open' needs quorate 0.3.0"
+    ),
     r"(the body of a frame cannot be read: )?not valid CBOR .*a datetime without a time zone": (
         "a naive datetime needs quorate 0.3.0"
     ),
-    r"store .*: there is no read level 'latest'|level='latest': expected one of linearizable": (
-        "level='latest' needs quorate 0.4.0"
-    ),
+    r"store .*: there is no read level 'latest'"
+    r"|level='latest': expected one of linearizable, session": "level='latest' needs quorate 0.4.0",
     r"unknown query parameter 'history': this resource takes timeout$": (
         "backup --history needs quorate 0.4.0"
     ),
