@@ -124,10 +124,7 @@ class Finalized(Struct):
     "cluster.finalize_upgrade",
     "POST /v1/upgrade:finalize",
     python="Host.finalize_upgrade",
-    command=Command(
-        "upgrade finalize",
-        show=lambda body, _: f"the cluster uses command version {body['command_version']}",
-    ),
+    command=Command("upgrade finalize", run="upgrade:finalize"),
 )
 async def finalize_upgrade(call: Call, request: Empty) -> Finalized:
     """Switch to this release's command version, after which no host can be rolled back.

@@ -36,8 +36,9 @@ async def host(folder, address):
         await ready()
 
 
-async def member(name, folder, a, b, secret):
-    async with quorate.Host(name, data=folder, peers={"a": a, "b": b}, secret=secret) as own:
+async def member(name, folder, a, b, secret, admin=None):
+    peers = {"a": a, "b": b}
+    async with quorate.Host(name, data=folder, peers=peers, secret=secret, admin=admin) as own:
         await own.ready(60)
         await ready()
 

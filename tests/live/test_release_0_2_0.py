@@ -170,3 +170,26 @@ async def test_0_2_0_refuses_a_paused_restore_until_it_is_resumed(tmp_path):
     async with quorate.Host("a", data=folder, peers={"a": address}, **settings) as host:
         await host.resume(timeout=60)
     assert (await open_with(V0_2_0)).stdout == "restored\n"
+
+
+@scenario
+async def test_finalize_fails_while_a_host_of_0_2_0_remains_even_if_that_host_answers(tmp_path):
+    a, b, admin = free_addresses(3)
+    secret = "s" * 32
+
+    def finalize():
+        return dispatch.run(parse(["upgrade", "finalize", "--admin", admin, "--timeout", "60"]))
+
+    def start_old(name, *words):
+        return started(source_tree(V0_2_0), "member", name, tmp_path / name, a, b, secret, *words)
+
+    with start_old("a", admin) as process:
+        with start_old("b") as other:
+            assert await asyncio.to_thread(process.stdout.readline)
+            assert await asyncio.to_thread(other.stdout.readline)
+            assert await finalize() == 0
+        peers = {"a": a, "b": b}
+        async with quorate.Host("b", data=tmp_path / "b", peers=peers, secret=secret) as host:
+            await host.kv.put("k", 1, timeout=60)
+            with pytest.raises(Problem, match=r"start or upgrade a$"):
+                await finalize()
