@@ -150,8 +150,8 @@ class Activation:
     """The number of commits."""
     busy_s: float = 0.0
     """The total duration of its turns, including time spent waiting."""
-    commit_s: float = 0.0
-    """The total duration of its commits."""
+    commits_s: tuple[float, ...] = (0.0, 0.0, 0.0)
+    """The durations of its last three commits."""
     _flood: FloodDetector | None = None
     meter: CpuMeter | None = None
     """Measures the event loop time that its turns use, when that is needed."""
@@ -648,6 +648,8 @@ class Activation:
                 value = await value
             if method.signature is not None and message.kind == "ask":
                 method.signature.check_answer(value)
+            if self._flood and not turn.shared:
+                self._flood.on_returned(method.name, self.host.now() - turn.started_at)
         if turn.stopped is not None:  # the method ignored the cancellation
             raise turn.stopped
         turn.in_user_code = False
@@ -713,7 +715,7 @@ class Activation:
         await buffer.commit(until if until < latest else latest, turn.marks)
         turn.committing = False
         self.commits += 1
-        self.commit_s += self.host.now() - began
+        self.commits_s = (*self.commits_s[1:], self.host.now() - began)
 
     def _roll_back(self, turn: Turn) -> None:
         if turn.buffer is not None:

@@ -72,7 +72,15 @@ class MailboxOwner(ActivationProtocol, GatedAgent, Protocol):
 class Mailbox:
     """The messages that wait for one activation."""
 
-    __slots__ = ("_overflow_bytes", "_owner", "_recount_at", "backlog", "capacity", "queue")
+    __slots__ = (
+        "_overflow_bytes",
+        "_owner",
+        "_recount_at",
+        "_was_full",
+        "backlog",
+        "capacity",
+        "queue",
+    )
 
     def __init__(self, owner: MailboxOwner) -> None:
         self._owner = owner
@@ -82,6 +90,8 @@ class Mailbox:
         self._overflow_bytes = 0
         """The size of the messages beyond `capacity`, including withdrawn ones until a recount."""
         self._recount_at = 0.0
+        self._was_full = False
+        """Whether a message has found the mailbox full since it was last empty."""
 
     def put(self, message: Message) -> bool:
         """Queue a message, or return False if it is an ask that was answered or refused instead.
@@ -98,7 +108,7 @@ class Mailbox:
             return False
         is_busy = self.queue and (self.backlog or owner.host.gate.is_saturated)
         if is_busy and (refusal := self.admission().on_arrival(ticket_of(message))):
-            message.fail(self._as_full(refusal, message))
+            message.fail(self._as_full(refusal))
             return False
         may_wait = message.origin and (self.queue or owner.turn or owner.host.gate.closed)
         if may_wait and (notice_at := ticket_of(message).notice_at) < math.inf:
@@ -122,7 +132,7 @@ class Mailbox:
             return message
         has_backlog = self.backlog or now - message.came_at > STANDING_S
         if has_backlog and (refusal := self.admission().on_start(ticket_of(message), now)):
-            message.fail(self._as_full(refusal, message))
+            message.fail(self._as_full(refusal))
         return message
 
     def remove(self, message: Message) -> None:
@@ -149,6 +159,7 @@ class Mailbox:
         """Record that no turn follows for now."""
         if not self.queue:
             self.queue = EMPTY
+            self._was_full = False
         if self.backlog is not None:
             self.backlog.on_empty(self._owner.host.now())
             self.backlog = self.backlog if self.backlog.late_flows else None
@@ -178,14 +189,14 @@ class Mailbox:
         outlasts_turn = owner.turn and owner.turn.until and PATIENT in (message.options or ())
         if owner.at_gate or owner.last_active > message.came_at or outlasts_turn:
             refusal = self.admission().on_expired(ticket, owner.host.now())
-            return refusal and self._as_full(refusal, message)
+            return refusal and self._as_full(refusal)
         if message.overflows:
             return self.refuse("and the call was not started by its deadline", MailboxTimeout)
         return None
 
-    def _as_full(self, refusal: Overloaded, message: Message) -> Overloaded:
-        """Make a refusal a `MailboxFull` as well, unless a saturated host is its only cause."""
-        if self.backlog or message.overflows:
+    def _as_full(self, refusal: Overloaded) -> Overloaded:
+        """Make a refusal a `MailboxFull` as well, if this backlog has filled the mailbox."""
+        if self._was_full:
             return MailboxTimeout(str(refusal), retry_after=refusal.retry_after)
         return refusal
 
@@ -207,6 +218,7 @@ class Mailbox:
             self._recount(message.came_at)
         if len(self.queue) < self.capacity:
             return 0
+        self._was_full = True
         if is_limited and message.kind != "call" and HELD not in (message.options or ()):
             raise self.refuse(f"mailbox_messages_max is {self.capacity}")
         # An ask of this host would take the same memory if it waited anywhere else.

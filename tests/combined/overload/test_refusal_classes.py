@@ -73,6 +73,21 @@ async def test_a_flooded_mailbox_raises_mailbox_full(home, turn_s, unrefused):
 
 
 @pytest.mark.runner(run=run)
+@pytest.mark.parametrize("home", ["a", "b"])
+@pytest.mark.parametrize("earlier_calls", [0, 1100])
+async def test_a_mailbox_with_a_few_messages_is_not_full(home, earlier_calls):
+    async with cluster_of(2) as cluster:
+        agent = await cluster.hosts["a"].agents.start(Worker, "worker", hints={"host": home})
+        work = agent.options(timeout=1).work
+        await asyncio.gather(*(work(0.1) for _ in range(earlier_calls)), return_exceptions=True)
+        await asyncio.sleep(2)  # tidy-ok: virtual time
+        calls = agent.work(0.5), agent.work(3), work(0)
+        *_, error = await asyncio.gather(*calls, return_exceptions=True)
+        assert isinstance(error, quorate.Timeout)
+        assert not isinstance(error, quorate.MailboxFull)
+
+
+@pytest.mark.runner(run=run)
 async def test_requests_between_hosts_keep_the_class(monkeypatch):
     async def refuse(*_):
         raise OverloadTimeout("busy", retry_after=0.7)

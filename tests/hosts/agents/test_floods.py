@@ -26,6 +26,9 @@ class Invoices(quorate.Agent):
             await sleep(seconds)
         return number
 
+    async def report(self, seconds):
+        return await self.issue(seconds)
+
     async def last(self):
         return await self.state.get("last", default=0)
 
@@ -104,6 +107,13 @@ async def test_calls_that_finish_in_time_commit_alone(hosts, count, turn_s):
         await ask(proxy, count, turn_s)
 
 
+@pytest.mark.parametrize(("method", "count", "turn_s"), [("issue", 3, 0.3), ("report", 20, 0.1)])
+async def test_slow_calls_do_not_make_a_flood_of_the_quick_ones(method, count, turn_s):
+    async with started() as (proxy, activation, _), one_commit_each(activation):
+        slow = [getattr(proxy, method)(turn_s) for _ in range(count)]
+        await asyncio.gather(*slow, *(proxy.issue() for _ in range(200)))
+
+
 async def test_one_stall_of_the_disk_is_no_flood():
     async with started() as (proxy, activation, cluster), one_commit_each(activation):
         calls = asyncio.ensure_future(ask(proxy, 200))
@@ -137,7 +147,7 @@ async def test_a_class_that_declines_sharing_refuses_a_flood():
         started(Declining, sync_s=0.1) as (proxy, activation, _),
         one_commit_each(activation),
     ):
-        with pytest.raises(quorate.MailboxFull):
+        with pytest.raises(quorate.Overloaded):
             await ask(proxy, 100)
         await sleep(1)
 
@@ -160,6 +170,20 @@ async def test_a_flood_is_answered_and_sharing_ends_with_it(cls, hosts, sync_s, 
         await ask(proxy, count)
         async with one_commit_each(activation):
             await ask(proxy, 5)
+
+
+@pytest.mark.parametrize(
+    ("sync_s", "turn_s", "timeout"), [(0.003, 0, 0.1), (0.03, 0, 0.25), (0.002, 0.008, 0.9)]
+)
+async def test_a_new_agent_answers_a_flood_with_a_short_timeout(sync_s, turn_s, timeout):
+    async with started(sync_s=sync_s) as (proxy, _, _):
+        await ask(proxy.options(timeout=timeout), 100, turn_s)
+
+
+async def test_sharing_ends_once_the_rest_of_a_burst_has_time():
+    async with started(sync_s=0.01) as (proxy, activation, _):
+        await ask(proxy, 400)
+        assert 100 < activation.commits < 250
 
 
 async def test_a_clients_flood_is_answered():
@@ -204,6 +228,12 @@ async def test_injected_bug_every_backlog_is_a_flood(monkeypatch):
     monkeypatch.setattr(FloodDetector, "includes", lambda *_: True)
     with pytest.raises(AssertionError):
         await test_calls_that_finish_in_time_commit_alone(1, 100, 0)
+
+
+async def test_injected_bug_the_code_of_a_turn_takes_no_time(monkeypatch):
+    monkeypatch.setattr(FloodDetector, "on_returned", lambda *_: None)
+    with pytest.raises(TimeoutError):
+        await test_a_new_agent_answers_a_flood_with_a_short_timeout(0.002, 0.008, 0.9)
 
 
 async def test_injected_bug_no_backlog_is_a_flood(monkeypatch):
