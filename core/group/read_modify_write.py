@@ -34,8 +34,10 @@ CONFLICTS_MAX = 1000
 """After this many lost compares, a deadline is no longer extended."""
 Modify = Callable[[bytes | None], bytes]
 """Maps an encoded value, or None for a missing key, to the new one."""
-Send = Callable[[Awaitable[Applied], int], Awaitable[Applied]]
-"""Awaits the write of an attempt, given the lease that the key has after that write."""
+WriteExtender = Callable[[Awaitable[Applied], int], Awaitable[Applied]]
+"""Sends more writes behind that of an attempt, given the key's lease after it, and returns the
+attempt's result.
+"""
 
 
 class UpdateTarget(NamedTuple):
@@ -64,7 +66,7 @@ async def change(
     retry: Retry | int | None = None,
     by: int | None = None,
     on_progress: Callable[[], float] | None = None,
-    send: Send = lambda write, _: write,
+    add_writes: WriteExtender = lambda write, _: write,
 ) -> UpdateResult:
     """Replace the key's value with `modify(value)`. Pass `by` if `modify` only adds that amount.
 
@@ -128,7 +130,7 @@ async def change(
         then = [commands.put(key, encoded, lease, ns), commands.get(key, ns)]
         command = commands.with_uploads(uploads, commands.txn([compare], then))
         kept_lease = lease if isinstance(lease, int) else TTL_LEASE
-        return await send(propose(command, len(encoded)), kept_lease)
+        return await add_writes(propose(command, len(encoded)), kept_lease)
 
     once = group.once
     name = once.name(request_id, retry)

@@ -24,12 +24,15 @@ from quorate.core.group.read_modify_write import Modify, UpdateResult, UpdateTar
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
+from quorate.core.machine.large_values import hash_reference
 from quorate.core.retry import Retry
 from quorate.core.tasks import resolve
 
 SHARED_UPDATES_MAX: Final = 256
 CHAIN_BYTES_MAX: Final = 256 * 1024
 """A chain ends when its values reach this size, because a conflict wastes all of them."""
+COMPARED_BYTES_MAX: Final = 1024
+"""A link compares a longer value by its hash, so that the value is not sent a second time."""
 ANSWER_SLACK_S: Final = 0.05
 """A caller waits this long beyond its deadline for the definite outcome of a write in progress."""
 PAUSES_PER_TIMEOUT: Final = 10
@@ -53,6 +56,7 @@ class _KeyQueue:
         self.task: asyncio.Task[None] | None = None
         self.advanced_at = float("-inf")
         self.refusal: Unavailable | None = None
+        self.compares_hashes = True
 
     async def write(self, callers: list[_Waiter], *args: Any, **options: Any) -> UpdateResult:
         """Call `change` for `callers`, and record for all waiters whether the group answers."""
@@ -167,7 +171,7 @@ class _Link(NamedTuple):
 
     waiter: _Waiter
     value: bytes
-    errors: dict[_Waiter, Outcome]
+    errors: dict[_Waiter, BaseException]
     """The errors of functions that saw the value which this write replaces or stores. They count
     only if it is applied, because that value may otherwise never have been the key's.
     """
@@ -177,26 +181,28 @@ class _Chain:
     """The writes of a batch, each of which builds on the value of the one before.
 
     The first compares the revision that was read. The others cannot know a revision in advance, so
-    they compare the value that their function saw. Each is therefore correct by itself, whichever
-    others are lost, reordered or overtaken by another process.
+    they compare the value that their function saw, or its hash. Each is therefore correct by
+    itself, whichever others are lost, reordered or overtaken by another process.
     """
 
     def __init__(self, queue: _KeyQueue, batch: list[_Waiter]) -> None:
         self._queue = queue
         self._batch = batch
         self._links: list[_Link] = []
-        self._errors: dict[_Waiter, Outcome] = {}
-        self._first_error: BaseException | None = None
+        self._errors: dict[_Waiter, BaseException] = {}
+        self._first_link_error: BaseException | None = None
 
     async def write(self) -> None:
         """Repeat the chain while its first link loses its compare, and requeue the calls left."""
         try:
-            await self._queue.write(self._batch, self._build, self._left_s(), send=self._send)
+            await self._queue.write(
+                self._batch, self._build, self._left_s(), add_writes=self._add_links
+            )
         except _NothingToWrite:
-            _resolve_all(self._errors)
+            _fail_all(self._errors)
         except Exception as error:
-            if error is not self._first_error:  # that one says nothing about the other links
-                _resolve_all({waiter: copy(error) for waiter in self._batch})
+            if error is not self._first_link_error:  # that one says nothing about the other links
+                _fail_all({waiter: copy(error) for waiter in self._batch})
         self._queue.shared[:0] = [waiter for waiter in self._batch if waiter.is_waiting()]
 
     def _left_s(self) -> float:
@@ -228,25 +234,37 @@ class _Chain:
             raise _NothingToWrite
         return self._links[0].value
 
-    async def _send(self, first: Awaitable[Applied], lease: int) -> Applied:
+    async def _add_links(self, first: Awaitable[Applied], lease: int) -> Applied:
         """Send all links in one iteration of the event loop, so that they share a commit."""
         ns, key, _ = self._queue.target
         left_s = self._left_s()
         writes = [first]
         for before, link in pairwise(self._links):
+            operand = self._operand(before.value)
             compares = [
-                commands.compare(key, "value", "=", before.value, ns),
+                commands.compare(key, "value", "=", operand, ns),
                 commands.compare(key, "lease", "=", lease, ns),
             ]
             command = commands.txn(compares, [commands.put(key, link.value, lease, ns)])
-            size_bytes = len(before.value) + len(link.value) + 3 * len(key) + 64
+            size_bytes = len(operand) + len(link.value) + 3 * len(key) + 64
             writes.append(self._queue.group.propose(command, size_bytes, left_s))
         settling = map(self._settle, self._links, writes)
         outcome, *_ = await asyncio.gather(*settling, return_exceptions=True)
+        # A client does not know the command version. In an older group, no hash ever matches.
+        if [link.waiter.outcome.done() for link in self._links[:2]] == [True, False]:
+            self._queue.compares_hashes = False
         if isinstance(outcome, BaseException):
-            self._first_error = outcome
+            self._first_link_error = outcome
             raise outcome
         return outcome
+
+    def _operand(self, value: bytes) -> bytes:
+        """Return what a link compares to find out whether the key has `value`."""
+        queue = self._queue
+        is_worthwhile = len(value) > COMPARED_BYTES_MAX and queue.compares_hashes
+        if is_worthwhile and queue.group.may_use(commands.HASH_COMPARE_VERSION):
+            return hash_reference(value)
+        return value
 
     async def _settle(self, link: _Link, write: Awaitable[Applied]) -> Applied:
         """Answer a link's callers, unless it has lost its compare."""
@@ -259,10 +277,10 @@ class _Chain:
         link.waiter.is_sent = False
         if held:
             resolve(link.waiter.outcome, UpdateResult(term, index, revision, None))
-            _resolve_all(link.errors)
+            _fail_all(link.errors)
         return applied
 
 
-def _resolve_all(outcomes: dict[_Waiter, Outcome]) -> None:
-    for waiter, outcome in outcomes.items():
-        resolve(waiter.outcome, outcome)
+def _fail_all(errors: dict[_Waiter, BaseException]) -> None:
+    for waiter, error in errors.items():
+        resolve(waiter.outcome, error)

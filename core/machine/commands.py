@@ -27,7 +27,7 @@ from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 # (`large_values.py`), 8 the version in the data folder and the repair of rollbacks, and 9 the table
 # of tombstones (`tombstones.py`), the order of a key's jobs and the known IDs in a put's result.
 # 10 shares a batch of jobs among the idle workers, and adds `increment` and a `finish_job` token.
-# 11 lets a put of jobs fill one process after another instead.
+# 11 lets a put of jobs fill one process after another, and a transaction compare a value by hash.
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
@@ -47,6 +47,7 @@ STORE_DELETION_VERSION: Final = 10
 INCREMENT_VERSION: Final = 10
 PREFETCH_VERSION: Final = 10
 FILLING_PUT_VERSION: Final = 11
+HASH_COMPARE_VERSION: Final = 11
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

@@ -14,6 +14,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from hashlib import sha256
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
@@ -47,6 +48,11 @@ class Upload(NamedTuple):
 
 def reference_to(upload: bytes, chunks: int, size_bytes: int, digest: bytes) -> bytes:
     return _REFERENCE.pack(MAGIC, upload, chunks, size_bytes, digest)
+
+
+def hash_reference(value: bytes) -> bytes:
+    """Return a reference without an upload, which can stand for `value` in a comparison."""
+    return reference_to(b"", 0, len(value), sha256(value).digest())
 
 
 def is_reference(data: bytes) -> bool:

@@ -165,7 +165,9 @@ class Machine(MachineReads):
             ops.INCREMENT: self._kv.increment,
             ops.PUT_STAMPED: self._stamped.put,
             ops.COLLECT_TOMBSTONES: self.tombstones.collect,
-            ops.TXN: self._jobs.guarding(Transactions(self._fx, self._kv).run),
+            ops.TXN: self._jobs.guarding(
+                Transactions(self._fx, self._kv, lambda: self.command_version).run
+            ),
             ops.LEASE_GRANT: self._leases.grant,
             ops.LEASE_REVOKE: self._leases.revoke,
             ops.LEASE_EXPIRE: self._leases.expire,

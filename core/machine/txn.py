@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.core.machine import ops
+from quorate.core.machine.commands import HASH_COMPARE_VERSION
 from quorate.core.machine.compares import compared, holds
 from quorate.core.machine.expiry import TTL_LEASE
 from quorate.core.machine.kv import KvSpace, stored_key
@@ -22,9 +23,10 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS, WriteBat
 class Transactions:
     """Runs transactions over a key-value space."""
 
-    __slots__ = ("_fx", "_kv", "_run_by_op")
+    __slots__ = ("_fx", "_kv", "_run_by_op", "_version")
 
-    def __init__(self, fx: WriteBatch, kv: KvSpace) -> None:
+    def __init__(self, fx: WriteBatch, kv: KvSpace, version: Callable[[], int]) -> None:
+        self._version = version
         self._fx = fx
         self._kv = kv
         self._run_by_op: dict[int, Callable[[list[Any]], Result | None]] = {
@@ -43,10 +45,13 @@ class Transactions:
         version, lease]`.
         """
         _, _, compares, then, otherwise = command
+        hashes = self._version() >= HASH_COMPARE_VERSION
         held = all(
             compared(self._count(ns, key, operand + 1), operator, operand)
             if target == "count"
-            else holds(self._kv.record_or_tombstone(ns, key), target, operator, operand)
+            else holds(
+                self._kv.record_or_tombstone(ns, key), target, operator, operand, hashes=hashes
+            )
             for ns, key, target, operator, operand in compares
         )
         branch = then if held else otherwise

@@ -1,14 +1,16 @@
 """Updates that share a commit still look like one write after another."""
 
 import asyncio
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core import codec
 from quorate.core.group import shared_updates
-from quorate.core.machine import commands
+from quorate.core.group.group import Group
+from quorate.core.machine import commands, compares
 from tests.async_tests import run_test
 from tests.core.group.coordination.test_hot_keys import slow_down_disks
 from tests.hosts.agents.runs.hosts import pause
@@ -63,6 +65,11 @@ def append(item):
     return lambda items: [*(items or []), item]
 
 
+def append_long(item):
+    """Like `append`, with values that are compared by their hashes."""
+    return append(f"{item:2000}")
+
+
 def count_to_three(number):
     return ((number or 0) + 1) % 4
 
@@ -88,7 +95,9 @@ def compete(cluster, updates, function_of, timeout_of=lambda _: None):
 
 
 @pytest.mark.parametrize(("hosts", "version"), [(1, None), (3, None), (3, 4), (5, 10)])
-@pytest.mark.parametrize("function_of", [append, lambda _: count_to_three], ids=["new", "repeated"])
+@pytest.mark.parametrize(
+    "function_of", [append, append_long, lambda _: count_to_three], ids=["new", "long", "repeated"]
+)
 async def test_each_update_has_its_own_event(hosts, version, function_of):
     async with VirtualCluster.local(hosts, **FAST, command_version_max=version) as cluster:
         updates = Updates()
@@ -102,6 +111,34 @@ async def test_waiting_updates_share_a_log_entry():
         receipts = await asyncio.gather(*(kv.update("k", append(n)) for n in range(50)))
         assert len({receipt.index for receipt in receipts}) == 2
         assert await kv.get("k") == list(range(50))
+
+
+def count_with_padding(value):
+    return [value[0] + 1, value[1]]
+
+
+@pytest.mark.parametrize(("version", "copies"), [(None, 1), (10, 2)])
+async def test_a_burst_sends_each_value_once_from_version_11(version, copies):
+    async with VirtualCluster.local(3, **FAST, command_version_max=version) as cluster:
+        await pause(1)
+        host = cluster.hosts["b"]
+        await host.kv.put("k", [0, bytes(20_000)])
+        with patch.object(Group, "propose", autospec=True, side_effect=Group.propose) as propose:
+            await asyncio.gather(*(host.kv.update("k", count_with_padding) for _ in range(40)))
+        largest = max(len(codec.encode_value(call.args[1])) for call in propose.call_args_list)
+        assert largest // 20_000 == copies
+        assert (await host.kv.get("k"))[0] == 40
+
+
+async def test_a_process_that_overestimates_the_version_stops_comparing_hashes():
+    async with VirtualCluster.local(3, **FAST, command_version_max=10) as cluster:
+        kv = cluster.hosts["b"].kv
+        await kv.put("k", [0, bytes(2000)])
+        count = Mock(side_effect=count_with_padding)
+        with patch.object(Group, "may_use", return_value=True):  # as a client answers
+            await asyncio.gather(*(kv.update("k", count) for _ in range(20)))
+        assert (await kv.get("k"))[0] == 20
+        assert count.call_count == 20 + 18  # one chain lost all links but its first
 
 
 @pytest.mark.parametrize("size_bytes", [100_000, 600_000])
@@ -182,12 +219,19 @@ def ignoring(target, compare=commands.compare):
 def trusting_errors(chain, data, build=shared_updates._Chain._build):
     value = build(chain, data)
     for link in chain._links:
-        shared_updates._resolve_all(link.errors)
+        shared_updates._fail_all(link.errors)
     return value
 
 
 CONTENTION = {"hosts": 3, "version": None, "function_of": append}
 BUGS = [
+    (
+        compares,
+        "content_of",
+        lambda _: b"",
+        test_each_update_has_its_own_event,
+        CONTENTION | {"function_of": append_long},
+    ),
     (commands, "compare", ignoring("value"), test_each_update_has_its_own_event, CONTENTION),
     (
         commands,
