@@ -66,8 +66,13 @@ QUICK_JOB_S: Final = 0.002
 """Quick jobs take at most this long each, in addition to four commit latencies for all of them."""
 QUICK_MAX_S: Final = 0.5
 """A job that takes longer is never quick, however slow commits are."""
-QUICK_MEMORY_MS: Final = 250
-"""For each put of a batch, how long quick jobs are remembered. Sharing costs a large batch more."""
+QUICK_MEMORY_MS: Final = 400
+"""After a longer pause, earlier jobs say nothing about the next ones."""
+QUICK_JOBS_MIN: Final = 32
+"""Fewer quick jobs are not a stream, however small the next batch is."""
+SPLIT_QUEUES_MAX: Final = 1000
+REGROUP_MAX_S: Final = 0.2
+"""The longest that results are held back. The stream must still be remembered afterwards."""
 BatchKey = tuple[str, int]
 """A queue and a timeout in steps, so that calls with different timeouts fill parallel batches."""
 PLAIN: Final = PutOptions("normal", 0, None)
@@ -92,6 +97,9 @@ class Jobs:
         """Whether the waiting callers have been told that the job commands are in use."""
         self._puts = Batcher(group.own_loop, self._put_batch, BATCH)
         self._reports = Batcher(group.own_loop, self._report_batch, BATCH)
+        self._split_queues: set[str] = set()
+        """The queues whose last batch of puts from this host was shared."""
+        self._regrouping: dict[str, asyncio.Event] = {}
         self._gathered: dict[str, Any] | None = None
         self._logged_takes = RepeatFilter()
         self.turn = self._waits.turn
@@ -226,20 +234,44 @@ class Jobs:
     ) -> Iterable[NotAdded | None]:
         # Each process that gets a share reports it with a command of its own. The callers then get
         # their results at different times, so all their later batches are smaller.
-        fills = len(puts) > 1 and self._had_quick_jobs(key[0], len(puts) * QUICK_MEMORY_MS)
-        outcomes = await self._send_puts(left_s, key[0], puts, fills=fills)
+        queue = key[0]
+        fills = len(puts) > 1 and self._has_quick_stream(queue, len(puts))
+        if fills and queue in self._split_queues:
+            self._regroup(queue)
+        elif len(puts) > 1 and not fills:
+            if len(self._split_queues) >= SPLIT_QUEUES_MAX:
+                self._split_queues.pop()
+            self._split_queues.add(queue)
+        outcomes = await self._send_puts(left_s, queue, puts, fills=fills)
         return map(outcomes.get, range(len(puts)))
 
-    def _had_quick_jobs(self, queue: str, within_ms: int) -> bool:
-        """Return whether the queue's latest jobs were quick, and the group can make use of that."""
+    def _regroup(self, queue: str) -> None:
+        """Hold back results once, so that callers whom sharing has split put together again."""
+        self._split_queues.remove(queue)
+        regrouped = self._regrouping[queue] = asyncio.Event()
+
+        def release() -> None:
+            self._regrouping.pop(queue, None)
+            regrouped.set()
+
+        # Eight commit latencies let every caller finish its round.
+        hold_s = min(2 * self._group.submitter.proposer.silence_s, REGROUP_MAX_S)
+        asyncio.get_running_loop().call_later(hold_s, release)
+
+    def _has_quick_stream(self, queue: str, puts: int) -> bool:
+        """Return whether the queue has just finished enough quick jobs to predict these puts."""
         group = self._group
-        latest = group.machine.jobs.last_results(queue)
-        if latest is None or not group.versions.may_use(FILLING_PUT_VERSION):
-            return False
-        put_ms, done_ms, count = latest
-        limit_s = min(group.submitter.proposer.silence_s + count * QUICK_JOB_S, QUICK_MAX_S)
-        is_recent = group.time.now_ms() - done_ms < within_ms
-        return is_recent and done_ms - put_ms <= limit_s * 1000
+        since_ms = group.time.now_ms() - QUICK_MEMORY_MS
+        missing = max(puts, QUICK_JOBS_MIN)
+        for batch in group.machine.jobs.last_results(queue):
+            limit_s = group.submitter.proposer.silence_s + batch.jobs * QUICK_JOB_S
+            took_s = (batch.done_ms - batch.put_ms) / 1000
+            if batch.done_ms < since_ms or took_s > min(limit_s, QUICK_MAX_S):
+                break
+            missing -= batch.jobs
+            if missing <= 0:
+                return group.versions.may_use(FILLING_PUT_VERSION)
+        return False
 
     async def _send_puts(
         self, left_s: float, queue: str, puts: list[Put], *, fills: bool = False
@@ -438,7 +470,10 @@ class Jobs:
             stored = self._find(queue, id_)
         if stored is None:
             raise _not_found(queue, id_)
-        return self._view(queue, id_, *stored)
+        view = self._view(queue, id_, *stored)
+        if queue in self._regrouping:
+            await self._regrouping[queue].wait()
+        return view
 
     async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> None:
         """Requeue a failed job. Raises `NotFound`, `Refused`."""

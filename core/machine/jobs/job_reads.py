@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import HEAD_READ_ROWS
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules, unset_options
-from quorate.core.machine.jobs.queue import Waiter
+from quorate.core.machine.jobs.queue import ResultBatch, Waiter
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 
@@ -61,7 +61,7 @@ class JobReads:
     def rules(self, queue: str) -> QueueRules:
         return self._table.queue(queue).rules
 
-    def last_results(self, queue: str) -> tuple[int, int, int] | None:
+    def last_results(self, queue: str) -> Iterable[ResultBatch]:
         """See `Queue.last_results`."""
         return self._table.queue(queue).last_results
 

@@ -47,7 +47,7 @@ from quorate.core.machine.jobs.job_rows import (
     make_row,
     unset_options,
 )
-from quorate.core.machine.jobs.queue import Queue, Waiter
+from quorate.core.machine.jobs.queue import Queue, ResultBatch, Waiter
 from quorate.core.machine.jobs.table import JobTable, StoredJob, refundable_prefix
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace
@@ -213,8 +213,11 @@ class JobApplier:
         revision, queue = table.begin(), table.open(name, now_ms)
         if reports:
             id_, _, verb, _ = reports[-1]
-            job = table.find(queue, id_) if verb in RESULTS else None
-            queue.last_results = job and (job[0].at_us // 1000, now_ms, len(reports))
+            if verb in RESULTS and (job := table.find(queue, id_)):
+                put_ms = job[0].at_us // 1000
+                queue.last_results.appendleft(ResultBatch(put_ms, now_ms, len(reports)))
+            else:
+                queue.last_results.clear()
         lost = self._report(queue, reports, now_ms)
         taken = [] if take is None else self._take(queue, Take(*take), now_ms, len(reports), *host)
         table.end()

@@ -13,6 +13,7 @@ is below the limit and has no delayed holder. No take therefore passes over a jo
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 from hashlib import blake2b
 from math import log2
@@ -30,6 +31,7 @@ LOW_EVERY: Final = 31
 """A lower priority goes first once in this many jobs, so that no priority starves."""
 TURN_S: Final = 0.1
 """How long the second waiter leaves a job to the first. Later waiters wait somewhat longer."""
+RESULT_BATCHES_MAX: Final = 64
 
 NO_KEY: Final = bytes(12)
 _LEVELS: Final = range(len(PRIORITIES))
@@ -192,6 +194,14 @@ class Stage:
             ring.add(self.turn.to_bytes(8) + group.digest)
 
 
+class ResultBatch(NamedTuple):
+    """The reports of one command, whose last is a result. `put_ms` is when that job was put."""
+
+    put_ms: int
+    done_ms: int
+    jobs: int
+
+
 class Queue:
     """One queue. `saved` is what `save` stored."""
 
@@ -213,9 +223,9 @@ class Queue:
         self.failures_total: int = failures
         self.done_total = 0
         """The jobs that were finished since this object was loaded. It is not stored."""
-        self.last_results: tuple[int, int, int] | None = None
-        """If the last report was a result: when its job was put and when it was sent, in ms, and
-        how many reports its command had. It is not stored, so no command may depend on it.
+        self.last_results = deque[ResultBatch](maxlen=RESULT_BATCHES_MAX)
+        """The results since the last report of another kind, newest first. They are not stored, so
+        no command may depend on them.
         """
         self.rows: int = rows
         """The number of jobs in the table, with those that are done."""

@@ -1,6 +1,6 @@
 """Idle processes share a batch of jobs, whether the jobs are offered or taken.
 
-The exception is a batch of concurrent puts just after quick jobs, which fills one process.
+The exception is a batch of concurrent puts in a stream of quick jobs, which fills one process.
 """
 
 import asyncio
@@ -9,6 +9,8 @@ from functools import partial
 
 import pytest
 
+from quorate.bench.simulated.cluster import metered_cluster
+from quorate.bench.simulated.loads import Subject, perform, start_workers
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine import limits
 from quorate.core.machine.commands import FILLING_PUT_VERSION, SHARED_BATCH_VERSION
@@ -76,8 +78,8 @@ async def test_a_batch_after_a_long_pause_is_shared(is_injected, monkeypatch):
         assert await shares(6, idle_s=10) == [2, 2, 2]
 
 
-async def shares_after(earlier_s, *, hosts=4, idle_s=0.05, is_one_call=False, **settings):
-    """Run jobs of these durations, and return how eight slow jobs then spread over the hosts."""
+async def shares_after(rounds, *, jobs=8, hosts=4, idle_s=0.05, is_one_call=False, **settings):
+    """Run rounds of jobs with these durations, and return how slow jobs then spread."""
     started = Counter()
 
     async def handle(host_id, seconds):
@@ -86,19 +88,19 @@ async def shares_after(earlier_s, *, hosts=4, idle_s=0.05, is_one_call=False, **
 
     async with VirtualCluster.local(hosts, **FAST, **settings) as cluster:
         workers = [
-            asyncio.create_task(host.queue("q").work(partial(handle, name), concurrency=8))
+            asyncio.create_task(host.queue("q").work(partial(handle, name), concurrency=jobs))
             for name, host in cluster.hosts.items()
         ]
         queue = cluster.hosts["a"].queue("q")
         await pause(1)
-        for seconds in earlier_s:
-            await (await queue.put(seconds))
+        for durations in rounds:
+            await asyncio.gather(*await queue.put_many(durations))
         await pause(idle_s)
         started.clear()
         if is_one_call:
-            await queue.put_many([2] * 8)
+            await queue.put_many([2] * jobs)
         else:
-            await asyncio.gather(*(queue.put(2) for _ in range(8)))
+            await asyncio.gather(*(queue.put(2) for _ in range(jobs)))
         await pause(1)
         for worker in workers:
             worker.cancel()
@@ -106,28 +108,35 @@ async def shares_after(earlier_s, *, hosts=4, idle_s=0.05, is_one_call=False, **
     return sorted(started.values())
 
 
+STREAM = [[0] * 8] * 5
+
+
 @pytest.mark.parametrize("hosts", [3, 5])
-async def test_concurrent_puts_after_quick_jobs_fill_one_process(hosts):
-    assert await shares_after([1, 0], hosts=hosts) == [8]
+async def test_concurrent_puts_in_a_stream_of_quick_jobs_fill_one_process(hosts):
+    assert await shares_after([[1], *STREAM], hosts=hosts) == [8]
 
 
 SHARED = {
-    "new queue": {"earlier_s": []},
-    "slow job": {"earlier_s": [0, 0.3]},
-    "pause": {"earlier_s": [0], "idle_s": 3},
-    "put_many": {"earlier_s": [0], "is_one_call": True},
-    "older version": {"earlier_s": [0], "command_version_max": FILLING_PUT_VERSION - 1},
+    "new queue": {"rounds": []},
+    "one quick job": {"rounds": [[0]]},
+    "one quick batch": {"rounds": STREAM[:1]},
+    "more puts than results": {"rounds": STREAM, "jobs": 64},
+    "slow job": {"rounds": [*STREAM, [0.08]]},
+    "pause": {"rounds": STREAM, "idle_s": 0.5},
+    "put_many": {"rounds": STREAM, "is_one_call": True},
+    "older version": {"rounds": STREAM, "command_version_max": FILLING_PUT_VERSION - 1},
 }
 
 
 @pytest.mark.parametrize("case", SHARED)
-async def test_eight_slow_jobs_reach_four_idle_processes(case):
-    assert await shares_after(**SHARED[case]) == [2, 2, 2, 2]
+async def test_slow_jobs_reach_four_idle_processes(case):
+    assert await shares_after(**SHARED[case]) == [SHARED[case].get("jobs", 8) // 4] * 4
 
 
 @pytest.mark.parametrize(
     ("name", "value", "case"),
     [
+        ("QUICK_JOBS_MIN", 1, "one quick batch"),
         ("QUICK_JOB_S", 1, "slow job"),
         ("QUICK_MEMORY_MS", 60_000, "pause"),
         ("FILLING_PUT_VERSION", SHARED_BATCH_VERSION, "older version"),
@@ -136,4 +145,27 @@ async def test_eight_slow_jobs_reach_four_idle_processes(case):
 def test_a_put_that_fills_too_readily_is_caught(name, value, case, monkeypatch):
     monkeypatch.setattr(job_service, name, value)
     with pytest.raises(AssertionError):
-        run_test(test_eight_slow_jobs_reach_four_idle_processes, case=case)
+        run_test(test_slow_jobs_reach_four_idle_processes, case=case)
+
+
+def commands_per_round(idle_s, rounds):
+    """Return the cost of 48 callers in a loop that continues a stream after a pause."""
+    with metered_cluster(3, [Subject]) as cluster:
+        start_workers(cluster, 16)
+        perform(cluster, "job", 48, 3)
+        cluster.advance(idle_s)
+        before = cluster.commands()
+        perform(cluster, "job", 48, rounds)
+        return (cluster.commands() - before) / rounds
+
+
+def test_a_stream_outlasts_a_brief_pause():
+    assert commands_per_round(0.2, 2) == 6  # each host puts once and reports once
+
+
+@with_and_without_bug
+def test_callers_put_together_again_after_a_long_pause(is_injected, monkeypatch):
+    if is_injected:
+        monkeypatch.setattr(job_service, "REGROUP_MAX_S", 0)
+    with fails_if(is_injected):
+        assert commands_per_round(2, 16) < 7
