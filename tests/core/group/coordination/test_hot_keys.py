@@ -227,7 +227,7 @@ BUGS = [
     ),
     (shared_updates, "update", read_modify_write.change, SHARING),
     (shared_updates, "copy_context", shared_updates.Context, SHARING),
-    (shared_updates, "_resolve_all", give_receipts, SHARING),
+    (shared_updates, "_fail_all", give_receipts, SHARING),
     (
         shared_updates._Waiter,
         "is_waiting",
