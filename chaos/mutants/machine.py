@@ -7,6 +7,7 @@ table that is not saved, whose test turns digests off.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Any
 
 from quorate.chaos.mutants.mutant import (
@@ -62,7 +63,7 @@ class UnconditionalSwap(KvSpace):
         return self.put(command[:6])
 
 
-def always_holds(record: object, target: str, operator: str, operand: object) -> bool:
+def always_holds(*comparison: object, hashes: bool = False) -> bool:
     """Treat every comparison as true."""
     return True
 
@@ -70,8 +71,8 @@ def always_holds(record: object, target: str, operator: str, operand: object) ->
 class HalfTransactions(Transactions):
     """Defers all writes of a transaction except the first until a few transactions later."""
 
-    def __init__(self, fx: WriteBatch, kv: KvSpace) -> None:
-        super().__init__(fx, kv)
+    def __init__(self, fx: WriteBatch, kv: KvSpace, version: Callable[[], int]) -> None:
+        super().__init__(fx, kv, version)
         none_yet: list[list[list[Any]]] = [[] for _ in range(LATE_TRANSACTIONS)]
         self._late = deque(none_yet)
 
