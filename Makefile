@@ -17,7 +17,7 @@ OMIT :=
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-rest cpu-times test-python test-replay test-frameworks test-live test-computed check check-types check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-rest cpu-times test-python test-replay test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -46,13 +46,13 @@ test: $(READY) ## test every layer in five minutes, with real sockets and kill -
 
 test-quick: test
 
-test-rest: $(READY) ## run the other tests, including 20 kill -9 crashes and six chaos runs (needs Go)
+test-rest: $(READY) ## run the other tests, including kill -9 under load and chaos runs (needs Go)
 	$(PY) -m quorate chaos install-toxiproxy
 	$(PY) -m pytest -m "timed and not quick"
 	@$(MAKE) --no-print-directory -j2 test-live test-computed OMIT=quick
 
-cpu-times: $(READY) ## measure the computed tests again, so that `make test` omits the expensive ones
-	$(PY) -m pytest -n 2 $(BY_ONE) -m computed --record-cpu-times
+cpu-times: $(READY) ## measure the tests again, so that `make test` omits the expensive ones
+	PYTEST_ADDOPTS=--record-cpu-times $(MAKE) --no-print-directory check-rules test test-rest
 
 # Each Python version gets its own environment, such as .venv-3.14, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
@@ -71,20 +71,23 @@ test-live: $(READY)
 	$(PY) -m pytest -m "sockets$(if $(OMIT), and not $(OMIT))"; sockets=$$?; \
 	$(PY) -m pytest -n 3 --dist loadgroup -m "processes$(if $(OMIT), and not $(OMIT))" $(SLOWEST) && exit $$sockets
 
+# `make check` runs tests/tidy.
 test-computed: $(READY)
-	nice -n 19 $(PY) -m pytest -n 2 $(BY_ONE) -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
+	nice -n 19 $(PY) -m pytest -n 2 $(BY_ONE) --ignore tests/tidy -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
 
 check: $(READY) ## lint, format, strict types, layer rules, the documentation site
 	$(PY) -m ruff check $(CODE)
 	$(PY) -m ruff format --check $(CODE)
-	@$(MAKE) --no-print-directory -j2 check-types check-rules docs
+	@$(MAKE) --no-print-directory -j2 check-types check-rules docs check-darwin
+
+check-types:
+	$(PY) -m basedpyright
 
 # The modules that call the operating system are also checked against the API of macOS.
 SYSTEM_CODE := $(addprefix quorate/,core/platform.py core/clock.py core/forks.py \
 	core/storage/folder.py core/storage/redo_files.py core/wire/accept.py core/wire/dialler.py \
 	hosts/admin/listener.py hosts/agents/placement/load.py hosts/backup/atomic_save.py hosts/queues/sigterm.py)
-check-types:
-	$(PY) -m basedpyright
+check-darwin:
 	$(PY) -m basedpyright --pythonplatform Darwin $(SYSTEM_CODE)
 
 check-rules:

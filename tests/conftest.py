@@ -3,8 +3,7 @@
 Property tests use the same examples every time, so that failures are reproducible. Soak runs
 (`QUORATE_SOAK=1`) use new examples.
 
-The tests in `slow.txt` are skipped, except in soak runs and in the fifth that `QUORATE_SLOW_PART`
-names (`slow_tests.py`).
+A CI run includes a fifth of the expensive tests, which `QUORATE_SLOW_PART` names (`rotation.py`).
 
 In-process hosts use a clock that excludes time spent waiting for a CPU (`fair_time.py`).
 
@@ -22,7 +21,7 @@ import pytest
 from hypothesis import Phase, settings
 
 from quorate.hosts.settings.interpreter import tune_interpreter
-from tests import async_tests, cpu_times, fair_time, groups, hypothesis_constants, slow_tests
+from tests import async_tests, cpu_times, fair_time, groups, hypothesis_constants, rotation
 from tests.loopback import plugin as loopback_plugin
 
 # Explaining a failure traces every line of every example, which holds up hosts in this process.
@@ -40,22 +39,15 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 
 def pytest_addoption(parser):
-    parser.addoption("--record-cpu-times", action="store_true", help="rewrite tests/cpu_times.txt")
+    parser.addoption("--record-cpu-times", action="store_true", help="update tests/cpu_times.txt")
 
 
 def pytest_configure(config):
     config.pluginmanager.register(async_tests)
     config.pluginmanager.register(groups)
     config.pluginmanager.register(loopback_plugin)
-    if config.getoption("--record-cpu-times", default=False):
-        config.pluginmanager.register(cpu_times.Recorder())
-    slow_tests.selected_parts(os.environ)  # refuse a wrong value before anything is collected
-
-
-def pytest_itemcollected(item):
-    part = slow_tests.part_of(item.nodeid)
-    if part is not None and part not in slow_tests.selected_parts(os.environ):
-        item.add_marker(pytest.mark.skip(reason=f"slow: set QUORATE_SLOW_PART={part}"))
+    config.pluginmanager.register(rotation)
+    config.pluginmanager.register(cpu_times.Recorder())
 
 
 @pytest.hookimpl(wrapper=True)

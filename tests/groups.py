@@ -7,10 +7,9 @@ also `quick`, unless it is known to be expensive or needs a download.
 import re
 from functools import cache
 
-from tests import cpu_times, slow_tests
+from tests import cpu_times, rotation
 
 GROUPS = {"timed", "sockets", "processes"}
-CPU_TIMES_S = cpu_times.read()
 
 
 @cache
@@ -30,7 +29,7 @@ def may_match(expression, markers):
 
 
 def is_cheap(test_id):
-    return test_id not in CPU_TIMES_S and slow_tests.part_of(test_id) is None
+    return test_id not in cpu_times.RECORDED_S and rotation.slow_part_of(test_id) is None
 
 
 def pytest_ignore_collect(collection_path, config):

@@ -36,7 +36,7 @@ from quorate.hosts.client.transport import RemoteTransport
 from tests.live.celery_app import make_app
 from tests.live.three_hosts import ThreeHosts
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("celery")]  # one fixture
 
 ROOT = Path(__file__).parents[2]
 WAIT_S = 120.0

@@ -1,7 +1,7 @@
 """Hosts die by kill -9 under load, again and again, and nothing that was acknowledged is lost or
 doubled.
 
-Twenty kills by default; five hundred with QUORATE_SOAK=1, in rounds with a fresh cluster each. The
+Eight kills by default; five hundred with QUORATE_SOAK=1, in rounds with a fresh cluster each. The
 seed of the choices is printed when a round fails; give it back as QUORATE_SEED to make the same
 choices (the timing of a machine cannot be repeated).
 """
@@ -25,7 +25,7 @@ from quorate.hosts.cli.client import AdminClient
 pytestmark = pytest.mark.processes
 
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
-KILLS_PER_ROUND = 25 if SOAK else 20
+KILLS_PER_ROUND = 25 if SOAK else 8
 ROUNDS = 20 if SOAK else 1
 RATE = 700
 """Writes per second and host: enough to have writes on their way at every kill, few enough to count

@@ -16,7 +16,7 @@ from tests.hosts.client.cluster_support import PATIENT, hosts, scenario, until
 from tests.live import release_peer
 from tests.live.releases import COMMAND_VERSIONS, source_tree
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("old peers")]  # one fixture
 
 LARGE = bytes(1_100_000)
 SECRET = "a-shared-secret-for-tests"

@@ -15,7 +15,7 @@ import quorate
 from tests.hosts.client.cluster_support import PATIENT
 from tests.live.processes import cluster, wait_for_leader
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("silent hosts")]  # one fixture
 
 
 @pytest.fixture(scope="module")

@@ -43,6 +43,8 @@ class Deployment:
         self.addresses = {"peers": dict(zip(hosts, free[1::2], strict=True)), "admins": self.admins}
         self.processes = {}
         (folder / "ledger").touch()
+        self._events = defaultdict(dict)
+        self._read_bytes = 0
 
     def start(self, name, tree, **settings):
         options = json.dumps({**self.addresses, "settings": settings})
@@ -70,11 +72,13 @@ class Deployment:
 
     def ledger(self):
         """Return {event: {item: time of its first such event}}."""
-        events = defaultdict(dict)
-        for line in (self.folder / "ledger").read_text().split("\n")[:-1]:
-            event, item, at = json.loads(line)
-            events[event].setdefault(item, at)
-        return events
+        with (self.folder / "ledger").open("rb") as file:
+            file.seek(self._read_bytes)
+            for line in file.read().split(b"\n")[:-1]:  # the last one may be incomplete
+                event, item, at = json.loads(line)
+                self._events[event].setdefault(item, at)
+                self._read_bytes += len(line) + 1
+        return defaultdict(dict, {event: dict(items) for event, items in self._events.items()})
 
     async def wait_until_none(self, missing):
         """Wait until `await missing()` is empty. No process may end meanwhile.

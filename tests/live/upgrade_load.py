@@ -21,7 +21,7 @@ import quorate
 SECRET = "a-shared-secret-for-tests"
 DELAY_S = 3.0
 """Of jobs, sleeps, reminders and TTLs: long enough to span the replacement of a host."""
-INTERVAL_S = 0.3
+INTERVAL_S = 0.6
 AGENTS = 4
 KINDS = ("key", "ttl", "job", "delayed-job", "failing-job", "run", "message", "reminder")
 RETRY = quorate.Retry(10, delay=0.3, delay_max=1)

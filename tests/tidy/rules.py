@@ -420,7 +420,7 @@ def no_sleeps(source: Source) -> list[Finding]:
     for node in source.nodes:
         if not isinstance(node, ast.Call):
             continue
-        called = ast.unparse(node.func)
+        called = dotted(node.func)
         zero = (
             bool(node.args) and isinstance(node.args[0], ast.Constant) and node.args[0].value == 0
         )

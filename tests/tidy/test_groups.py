@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests import cpu_times, groups, slow_tests
+from tests import cpu_times, groups, rotation
 from tests.tidy.source import ROOT
 
 
@@ -34,8 +34,8 @@ def test_no_file_is_ignored_for_another_kind_of_expression(expression):
 
 def test_new_cases_are_cheap_and_recorded_ones_are_not():
     assert groups.is_cheap("tests/test_new.py::test_new")
-    assert not groups.is_cheap(min(groups.CPU_TIMES_S, key=groups.CPU_TIMES_S.get))
-    assert not groups.is_cheap(slow_tests.ENTRIES[0])
+    assert not groups.is_cheap(min(cpu_times.RECORDED_S, key=cpu_times.RECORDED_S.get))
+    assert not groups.is_cheap(rotation.SLOW[0])
 
 
 def test_times_survive_the_file(tmp_path):
@@ -44,7 +44,15 @@ def test_times_survive_the_file(tmp_path):
     assert cpu_times.read(tmp_path / "times") == listed
 
 
+def test_an_update_keeps_the_other_tests_that_exist(tmp_path):
+    function = "tests/tidy/test_groups.py::test_times_survive_the_file"
+    gone = {"tests/tidy/test_groups.py::test_gone": 1.0, "tests/test_gone.py::test_gone": 1.0}
+    cpu_times.write({f"{function}[a]": 1.0, f"{function}[b]": 2.0} | gone, tmp_path / "times")
+    cpu_times.update({f"{function}[b]": 0.01, f"{function}[c]": 3.0}, tmp_path / "times")
+    assert cpu_times.read(tmp_path / "times") == {f"{function}[a]": 1.0, f"{function}[c]": 3.0}
+
+
 def test_the_recorded_files_exist():
-    paths = {test_id.partition("::")[0] for test_id in groups.CPU_TIMES_S}
+    paths = {test_id.partition("::")[0] for test_id in cpu_times.RECORDED_S}
     missing = [path for path in paths if not (ROOT / path).exists()]
     assert not missing, "correct these paths in tests/cpu_times.txt, or run `make cpu-times`"

@@ -11,8 +11,6 @@ from quorate.core.group import proposer, rpc
 from quorate.core.wire.limits import WireLimits
 from quorate.hosts.runtime import runtime, wiring
 
-pytestmark = pytest.mark.sockets
-
 BYTES_PER_S = 1e6
 
 

@@ -11,8 +11,6 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.network import Network
 from quorate.hosts.stalls import leader_check
 
-pytestmark = pytest.mark.sockets
-
 Fault = Callable[[Network, str, str], None]
 """Takes the network, the leader and a follower that makes no calls."""
 

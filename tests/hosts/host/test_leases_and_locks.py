@@ -10,7 +10,7 @@ import quorate
 from quorate import Host, LockLost, Refused, Timeout
 from tests.hosts.host.conftest import HostCluster, changed, hosts
 
-pytestmark = [pytest.mark.sockets, pytest.mark.runner(fixture="harness")]
+pytestmark = pytest.mark.runner(fixture="harness")
 
 
 async def test_a_lock_has_a_growing_token_and_waits_its_turn(harness: HostCluster) -> None:

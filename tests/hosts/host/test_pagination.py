@@ -9,8 +9,6 @@ import pytest
 from quorate import UsageError
 from tests.hosts.host.conftest import HostCluster, hosts
 
-pytestmark = pytest.mark.sockets
-
 
 @pytest.mark.runner(fixture="harness")
 async def test_pages_say_where_the_next_one_and_the_changes_begin(harness: HostCluster) -> None:

@@ -13,8 +13,6 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from tests.hosts.host.support import cut, heal
 from tests.scenarios import FAST
 
-pytestmark = pytest.mark.sockets
-
 
 async def test_a_cut_off_leader_answers_honestly_and_the_others_go_on() -> None:
     async with VirtualCluster.local(3, leader_wait_s=1.0, **FAST) as cluster:

@@ -25,7 +25,7 @@ from tests.hosts.host.support import (
     wait,
 )
 
-pytestmark = [pytest.mark.sockets, pytest.mark.usefixtures("quiet")]
+pytestmark = pytest.mark.usefixtures("quiet")
 
 
 @pytest.fixture

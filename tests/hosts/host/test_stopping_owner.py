@@ -13,8 +13,6 @@ from quorate.consistency.store.rpc import StoreRpc
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import run_scenario
 
-pytestmark = pytest.mark.sockets
-
 
 async def restart_owner_under_load() -> None:
     async with VirtualCluster.local(3) as cluster:

@@ -13,8 +13,6 @@ from quorate.hosts.logs.host_log import EVENTS_KEPT, FAMILY_EVENTS_MAX, TEXT_CHA
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST
 
-pytestmark = pytest.mark.processes
-
 
 class Clerk(quorate.Agent):
     async def ping(self):

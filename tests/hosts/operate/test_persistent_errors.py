@@ -16,8 +16,6 @@ from quorate.core.error_logging import (
 from quorate.hosts.admin.metric_names import current
 from tests.hosts.agents.runs.hosts import pause
 
-pytestmark = pytest.mark.processes
-
 FULL = quorate.Overloaded("no room")
 
 
