@@ -6,6 +6,7 @@ PYTHON ?= $(shell for p in python3.11 python3.12 python3.13 python3.14 python3.1
 	then echo $$p; break; fi; done)
 VENV := .venv
 PY := $(VENV)/bin/python
+PYTEST := $(PY) -m pytest
 READY := $(VENV)/.ready
 PIP_INSTALL := $(PY) -m pip install --no-compile --disable-pip-version-check -q
 # The tests start hundreds of processes, so always cache bytecode.
@@ -41,18 +42,18 @@ demo: $(READY) ## start three hosts, kill the leader under load, and verify that
 	$(PY) -m quorate demo
 
 test: $(READY) ## test every layer in five minutes, with real sockets and kill -9
-	$(PY) -m pytest -n 2 --dist loadfile -m "quick and not computed"
-	$(PY) -m pytest -n 2 --dist worksteal -m "quick and computed"
+	$(PYTEST) -n 2 --dist loadfile -m "quick and not computed"
+	$(PYTEST) -n 2 --dist worksteal -m "quick and computed"
 
 test-quick: test
 
 test-rest: $(READY) ## run the other tests, including kill -9 under load and chaos runs (needs Go)
 	$(PY) -m quorate chaos install-toxiproxy
-	$(PY) -m pytest -m "timed and not quick"
+	$(PYTEST) -m "timed and not quick"
 	@$(MAKE) --no-print-directory -j2 test-live test-computed OMIT=quick
 
 cpu-times: $(READY) ## measure the tests again, so that `make test` omits the expensive ones
-	PYTEST_ADDOPTS=--record-cpu-times $(MAKE) --no-print-directory check-rules test test-rest
+	$(MAKE) --no-print-directory check-rules test test-rest PYTEST="$(PYTEST) --record-cpu-times"
 
 # Each Python version gets its own environment, such as .venv-3.14, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
@@ -68,12 +69,12 @@ test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run
 	$(PY) -m tests.suites
 
 test-live: $(READY)
-	$(PY) -m pytest -m "sockets$(if $(OMIT), and not $(OMIT))"; sockets=$$?; \
-	$(PY) -m pytest -n 3 --dist loadgroup -m "processes$(if $(OMIT), and not $(OMIT))" $(SLOWEST) && exit $$sockets
+	$(PYTEST) -m "sockets$(if $(OMIT), and not $(OMIT))"; sockets=$$?; \
+	$(PYTEST) -n 3 --dist loadgroup -m "processes$(if $(OMIT), and not $(OMIT))" $(SLOWEST) && exit $$sockets
 
 # `make check` runs tests/tidy.
 test-computed: $(READY)
-	nice -n 19 $(PY) -m pytest -n 2 $(BY_ONE) --ignore tests/tidy -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
+	nice -n 19 $(PYTEST) -n 2 $(BY_ONE) --ignore tests/tidy -m "computed$(if $(OMIT), and not $(OMIT))" $(SLOWEST)
 
 check: $(READY) ## lint, format, strict types, layer rules, the documentation site
 	$(PY) -m ruff check $(CODE)
@@ -91,7 +92,7 @@ check-darwin:
 	$(PY) -m basedpyright --pythonplatform Darwin $(SYSTEM_CODE)
 
 check-rules:
-	$(PY) -m pytest tests/tidy
+	$(PYTEST) tests/tidy
 
 docs: $(READY) ## build the manual and the API reference into build/site
 	NO_MKDOCS_2_WARNING=1 $(PY) -m mkdocs build
