@@ -160,13 +160,13 @@ async def _serve(queue: _KeyQueue) -> None:
             batch = [waiter for waiter in queue.shared[:SHARED_UPDATES_MAX] if waiter.is_waiting()]
             del queue.shared[:SHARED_UPDATES_MAX]
             if batch:
-                await _Chain(queue, batch).write()
+                await _UpdateChain(queue, batch).write()
                 await asyncio.sleep(0)  # callers in a loop join the next chain
     finally:
         del queue.group.waiting_updates[queue.target]
 
 
-class _Link(NamedTuple):
+class _ChainedWrite(NamedTuple):
     """One write of a chain."""
 
     waiter: _Waiter
@@ -177,7 +177,7 @@ class _Link(NamedTuple):
     """
 
 
-class _Chain:
+class _UpdateChain:
     """The writes of a batch, each of which builds on the value of the one before.
 
     The first compares the revision that was read. The others cannot know a revision in advance, so
@@ -188,7 +188,7 @@ class _Chain:
     def __init__(self, queue: _KeyQueue, batch: list[_Waiter]) -> None:
         self._queue = queue
         self._batch = batch
-        self._links: list[_Link] = []
+        self._links: list[_ChainedWrite] = []
         self._errors: dict[_Waiter, BaseException] = {}
         self._first_link_error: BaseException | None = None
 
@@ -226,7 +226,7 @@ class _Chain:
                 continue
             if self._links:
                 self._errors = {}
-            self._links.append(_Link(waiter, value, self._errors))
+            self._links.append(_ChainedWrite(waiter, value, self._errors))
             waiter.is_sent = True
             size_bytes += len(value)
             data = value
@@ -266,7 +266,7 @@ class _Chain:
             return hash_reference(value)
         return value
 
-    async def _settle(self, link: _Link, write: Awaitable[Applied]) -> Applied:
+    async def _settle(self, link: _ChainedWrite, write: Awaitable[Applied]) -> Applied:
         """Answer a link's callers, unless it has lost its compare."""
         try:
             index, term, answer = applied = await write

@@ -25,7 +25,7 @@ from quorate.hosts.api.fields import plain
 from quorate.hosts.api.kv import Change, WatchKeys
 from quorate.hosts.api.operation import EVENTS
 from quorate.hosts.api.runs import FollowPieces, FollowRun, described, find
-from quorate.hosts.api.snapshots import BackUp
+from quorate.hosts.api.snapshots import BackupRequest
 from quorate.hosts.api.topics import WatchTopic, shown
 from quorate.hosts.backup.create import BackupJob
 from quorate.hosts.model.durable import TakenBack
@@ -323,7 +323,7 @@ log = logging.getLogger("quorate.admin")
 SIZE_HEADER = "Quorate-Backup-Bytes"
 
 
-async def send_backup(http: web.Request, call: Call, request: BackUp) -> web.StreamResponse:
+async def send_backup(http: web.Request, call: Call, request: BackupRequest) -> web.StreamResponse:
     call.host.check()
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     streams = http.app[OPEN]  # Cancelled when the server closes.

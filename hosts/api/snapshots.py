@@ -68,7 +68,7 @@ async def create(call: Call, request: Empty) -> dict[str, Any]:
     return await call.host.snapshot(timeout=call.timeout)
 
 
-class BackUp(Struct):
+class BackupRequest(Struct):
     history: Annotated[bool, "Keep the history for watches, with its deleted values", QUERY] = False
 
 
@@ -93,7 +93,7 @@ backup = Operation(
         run="backup:backup",
     ),
     missing={"client": "A backup is a stream of any size, and a client call returns one frame."},
-    request=BackUp,
+    request=BackupRequest,
     http="streams:send_backup",
     content_type=BINARY,
     stream=True,

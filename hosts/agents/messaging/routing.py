@@ -186,6 +186,7 @@ class MessageRouter:
         self.came_back(target, message)
         if not message.ended and self._outbox.is_busy(host):
             self.holds[target].full_link = host
+            self.holds[target].is_mailbox_full = False
             if message.kind == "tell":  # it has a route, and waits only for room
                 message.deadline = self._clock() + TELL_KEPT_S
 

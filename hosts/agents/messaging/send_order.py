@@ -58,6 +58,7 @@ class HeldMessages:
         self.full_link = ""
         """The agent's host, if the messages wait for room on the link to it or in the mailbox."""
         self.is_mailbox_full = False
+        """Whether the mailbox, and not the link, was the last to lack room."""
         self.size_bytes = 0
 
     def discard_ended(self) -> None:

@@ -216,7 +216,7 @@ def ignoring(target, compare=commands.compare):
     return bug
 
 
-def trusting_errors(chain, data, build=shared_updates._Chain._build):
+def trusting_errors(chain, data, build=shared_updates._UpdateChain._build):
     value = build(chain, data)
     for link in chain._links:
         shared_updates._fail_all(link.errors)
@@ -241,7 +241,7 @@ BUGS = [
         {},
     ),
     (
-        shared_updates._Chain,
+        shared_updates._UpdateChain,
         "_build",
         trusting_errors,
         test_each_update_has_its_own_event,
