@@ -37,10 +37,6 @@ def count_operation(operation: str) -> dict[str, float]:
             perform(cluster, operation, callers_max, 2)
         for callers, rounds in SHAPES:
             cluster.advance(SETTLE_S)
-            if operation == "job" and callers > 1:
-                # Idle workers share the first batches after a pause, which may be slow jobs.
-                perform(cluster, operation, callers, rounds)
-                cluster.advance(TAIL_S)
             before, commands, entries = cluster.usage(), cluster.commands(), cluster.entries()
             with WorkCounter() as steps:
                 perform(cluster, operation, callers, rounds)

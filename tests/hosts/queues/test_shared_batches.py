@@ -123,6 +123,8 @@ SHARED = {
     "more puts than results": {"rounds": STREAM, "jobs": 64},
     "slow job": {"rounds": [*STREAM, [0.08]]},
     "pause": {"rounds": STREAM, "idle_s": 0.5},
+    "large batch, slow job": {"rounds": [*STREAM, [0.08]], "jobs": 16},
+    "large batch, long pause": {"rounds": STREAM, "jobs": 16, "idle_s": 5.1},
     "put_many": {"rounds": STREAM, "is_one_call": True},
     "older version": {"rounds": STREAM, "command_version_max": FILLING_PUT_VERSION - 1},
 }
@@ -139,6 +141,8 @@ async def test_slow_jobs_reach_four_idle_processes(case):
         ("QUICK_JOBS_MIN", 1, "one quick batch"),
         ("QUICK_JOB_S", 1, "slow job"),
         ("QUICK_MEMORY_MS", 60_000, "pause"),
+        ("LARGE_BATCH_JOBS", 8, "pause"),
+        ("LARGE_BATCH_MEMORY_MS", 60_000, "large batch, long pause"),
         ("FILLING_PUT_VERSION", SHARED_BATCH_VERSION, "older version"),
     ],
 )
@@ -148,24 +152,24 @@ def test_a_put_that_fills_too_readily_is_caught(name, value, case, monkeypatch):
         run_test(test_slow_jobs_reach_four_idle_processes, case=case)
 
 
-def commands_per_round(idle_s, rounds):
-    """Return the cost of 48 callers in a loop that continues a stream after a pause."""
+def commands_per_round(callers, idle_s):
+    """Return the cost of callers in a loop that continues a stream after a pause."""
     with metered_cluster(3, [Subject]) as cluster:
-        start_workers(cluster, 16)
-        perform(cluster, "job", 48, 3)
+        start_workers(cluster, callers // 3)
+        perform(cluster, "job", callers, 3)
         cluster.advance(idle_s)
         before = cluster.commands()
-        perform(cluster, "job", 48, rounds)
-        return (cluster.commands() - before) / rounds
-
-
-def test_a_stream_outlasts_a_brief_pause():
-    assert commands_per_round(0.2, 2) == 6  # each host puts once and reports once
+        perform(cluster, "job", callers, 2)
+        return (cluster.commands() - before) / 2
 
 
 @with_and_without_bug
-def test_callers_put_together_again_after_a_long_pause(is_injected, monkeypatch):
+@pytest.mark.parametrize(
+    ("callers", "idle_s", "memory"),
+    [(24, 0.2, "QUICK_MEMORY_MS"), (48, 4, "LARGE_BATCH_MEMORY_MS")],
+)
+def test_a_stream_outlasts_a_pause(callers, idle_s, memory, is_injected, monkeypatch):
     if is_injected:
-        monkeypatch.setattr(job_service, "REGROUP_MAX_S", 0)
+        monkeypatch.setattr(job_service, memory, 100)
     with fails_if(is_injected):
-        assert commands_per_round(2, 16) < 7
+        assert commands_per_round(callers, idle_s) == 6  # each host puts once and reports once
