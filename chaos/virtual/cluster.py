@@ -11,6 +11,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextvars import Context
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
@@ -87,14 +88,14 @@ class SharedLoop(IncarnationLoop):
         self, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
-        self._incarnation_of(callback).call_soon(lambda: self.processes.run(handle, callback))
+        self._incarnation_of(callback).call_soon(partial(self.processes.run, handle, callback))
         return handle
 
     def call_at(
         self, when: float, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(when, callback, args, self, context)
-        delay_s = max(0.0, when - self.time())
+        delay_s = when - self.time()
         # A cancelled handle forgets its callback, which must not stay alive until `when`.
         timer: Any = handle
         incarnation = self._incarnation_of(callback)
@@ -122,7 +123,12 @@ class SharedLoop(IncarnationLoop):
         awaitable = cast("Awaitable[T]", future)
         done: asyncio.Future[T] = asyncio.ensure_future(awaitable, loop=self)
         world = self.world
-        with self.patches.applied(), changed(self.processes.changes()), self._generators.tracking():
+        with (
+            self.patches.applied(),
+            changed(self.processes.changes()),
+            self._generators.tracking(),
+            self._pinned(),
+        ):
             world.queue.run_until(float("inf"), lambda: done.done() or bool(world.findings))
         if not done.done():
             done.cancel()

@@ -14,13 +14,24 @@ from collections.abc import Coroutine, Generator
 from contextlib import contextmanager
 from typing import Any
 
+_is_frozen_by_caller = False
+
+
+def _must_freeze() -> bool:
+    """Return whether no objects are frozen. Otherwise `unfreeze` would undo the caller's freeze."""
+    global _is_frozen_by_caller
+    # Counting visits every frozen object, which can take as long as a short run.
+    _is_frozen_by_caller = _is_frozen_by_caller or gc.get_freeze_count() > 0
+    return not _is_frozen_by_caller
+
 
 @contextmanager
 def collected_once() -> Generator[None]:
     """Disable garbage collection during the block, and collect once afterwards."""
-    was_enabled, was_frozen = gc.isenabled(), gc.get_freeze_count() > 0
+    was_enabled = gc.isenabled()
+    freezes = was_enabled and _must_freeze()  # an enclosing block has disabled the collector
     gc.disable()
-    if not was_frozen:  # `unfreeze` would also undo the caller's freeze
+    if freezes:
         gc.freeze()
     tell = sys.unraisablehook
 
@@ -38,7 +49,7 @@ def collected_once() -> Generator[None]:
                 gc.collect()
     finally:
         sys.unraisablehook = tell
-        if not was_frozen:
+        if freezes:
             gc.unfreeze()
         if was_enabled:
             gc.enable()

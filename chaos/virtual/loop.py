@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 from asyncio import events
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import Context
+from functools import partial
 from inspect import CORO_CREATED, getcoroutinestate
 from typing import Any, cast
 
@@ -27,17 +28,33 @@ class IncarnationLoop(asyncio.AbstractEventLoop):
         self._incarnation = incarnation
         self._on_error = on_error
         self._task_factory: Callable[..., Any] | None = None
+        self._is_pinned = False
         incarnation.around = self.run
 
     def run(self, act: Callable[[], object]) -> None:
         """Run `act` as a callback of this loop."""
-        before = events._get_running_loop()
-        events._set_running_loop(self)
+        switches = not self._is_pinned
+        before = events._get_running_loop() if switches else None
+        if switches:
+            events._set_running_loop(self)
         try:
             act()
         except Exception as error:
             self._on_error(f"a callback raised {type(error).__name__}: {error} ({where(error)})")
         finally:
+            if switches:
+                events._set_running_loop(before)
+
+    @contextmanager
+    def _pinned(self) -> Generator[None]:
+        """Stay the running loop between callbacks, because each switch costs a system call."""
+        before, was_pinned = events._get_running_loop(), self._is_pinned
+        events._set_running_loop(self)
+        self._is_pinned = True
+        try:
+            yield
+        finally:
+            self._is_pinned = was_pinned
             events._set_running_loop(before)
 
     def end(self) -> None:
@@ -65,7 +82,7 @@ class IncarnationLoop(asyncio.AbstractEventLoop):
         self, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
-        self._incarnation.call_soon(lambda: self._run_handle(handle))
+        self._incarnation.call_soon(partial(self._run_handle, handle))
         return handle
 
     def call_later(
@@ -77,7 +94,7 @@ class IncarnationLoop(asyncio.AbstractEventLoop):
         self, when: float, callback: Act, *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(when, callback, args, self, context)
-        self._incarnation.call_later(max(0.0, when - self.time()), lambda: self._run_handle(handle))
+        self._incarnation.call_later(when - self.time(), partial(self._run_handle, handle))
         return handle
 
     def _run_handle(self, handle: asyncio.Handle) -> None:

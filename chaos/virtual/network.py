@@ -251,7 +251,7 @@ class Network:
                     self._acknowledge(link, connection, number_of(payload))
                     continue
                 crc = zlib.crc32(payload)
-                self.transcript.trace(f"{source}>{target.id}", len(payload), f"{crc:08x}")
+                self.transcript.trace(f"{source}>{target.id} {len(payload)} {crc:08x}")
                 target.receive(source, bytes(payload))
         except ProtocolError as error:
             self.reset_unreadable(link, str(error))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
+from functools import partial
 
 Act = Callable[[], object]
 
@@ -44,7 +45,8 @@ class EventQueue:
         """Run `act` after `delay_s` seconds."""
         event = Event(act)
         self._order += 1
-        heapq.heappush(self._heap, (self.now + max(0.0, delay_s), self._order, event))
+        at = self.now + delay_s if delay_s > 0 else self.now
+        heapq.heappush(self._heap, (at, self._order, event))
         return event
 
     def work(self, seconds: float) -> None:
@@ -60,7 +62,8 @@ class EventQueue:
             if act is None:
                 continue
             event.act = None
-            self.now = max(self.now, at)
+            if at > self.now:
+                self.now = at
             self.count += 1
             act()
             if done is not None and done():
@@ -90,10 +93,10 @@ class Incarnation:
     # --- the scheduler --------------------------------------------------------------------------
 
     def call_soon(self, callback: Act) -> Event:
-        return self._queue.after(TURN_COST_S, lambda: self.run(callback))
+        return self._queue.after(TURN_COST_S, partial(self.run, callback))
 
     def call_later(self, delay_s: float, callback: Act) -> Event:
-        return self._queue.after(delay_s / self._rate, lambda: self.run(callback))
+        return self._queue.after(delay_s / self._rate, partial(self.run, callback))
 
     def run(self, act: Act) -> None:
         """Run `act` now. Defer it if the process is paused, and drop it if the process has
