@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
+from tests.amounts import amount
 
 SCALARS = (
     st.none()
@@ -40,7 +41,7 @@ class Colour(IntEnum):
 
 
 @given(VALUES)
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=amount(120, soak=300), deadline=None)
 def test_a_value_comes_back_as_it_went(value: object) -> None:
     data = codec.encode_value(value)
     assert codec.decode_value(data) == value

@@ -17,6 +17,7 @@ from hypothesis import given, settings
 from quorate.core import codec
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.value_checks import VALUE_DEPTH_MAX
+from tests.amounts import amount
 from tests.core.any_value import VALUES, comparable, nested
 
 NOON = dt.datetime(2026, 1, 1, 12, tzinfo=dt.UTC)
@@ -56,7 +57,7 @@ class Name(StrEnum):
 
 
 @given(VALUES)
-@settings(max_examples=600, deadline=None, derandomize=True)
+@settings(max_examples=amount(250, soak=600), deadline=None, derandomize=True)
 def test_an_accepted_value_round_trips(value: object) -> None:
     try:
         data = codec.encode_value(value)

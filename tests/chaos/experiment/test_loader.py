@@ -16,6 +16,7 @@ from quorate.chaos.experiment.loader import load
 from quorate.chaos.experiment.model import Action
 from quorate.chaos.experiment.parse_timeline import parse_action
 from quorate.chaos.experiment.source_text import ExperimentError, Source
+from tests.amounts import amount
 
 GOOD = """\
 hosts = ["a", "b", "c"]  # caf\u00e9
@@ -213,7 +214,7 @@ def test_a_damaged_file_loads_or_is_refused_with_lines(tmp_path: Path) -> None:
     rng = random.Random(1)
     values = ["[]", "{}", "[[]]", "[{}]", '""', "-1", "inf", "true", "07:32:00", '["x"]', "9" * 400]
     words = re.findall(r"\w+|\W", GOOD)
-    for _ in range(300):
+    for _ in range(amount(100, soak=300)):
         if rng.random() < 0.5:
             old = rng.choice(re.findall(r'= \[[^]]*\]|= .*|(?<=  )".*"', GOOD))
             text = GOOD.replace(old, ("= " if old[0] == "=" else "") + rng.choice(values), 1)

@@ -148,8 +148,11 @@ def last_copy_survives_a_refill():
     return run_scenario(scenario()) == {7}
 
 
-def test_a_refilled_host_does_not_take_the_last_copy_for_deleted(monkeypatch):
+def test_a_refilled_host_does_not_take_the_last_copy_for_deleted():
     assert last_copy_survives_a_refill()
+
+
+def test_injected_trust_in_an_uncompared_refill_loses_the_last_copy(monkeypatch):
     monkeypatch.setattr(RepairSchedule, "_record_uncompared", lambda *args: None)
     assert not last_copy_survives_a_refill()
 

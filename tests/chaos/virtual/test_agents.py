@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import os
-
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
-
-SEEDS = 1000 if os.environ.get("QUORATE_SOAK") else 6
+from tests.amounts import seed_batches
 
 
 def run(seed: int) -> Report:
@@ -19,11 +16,12 @@ def test_a_host_that_stops_during_a_move_does_not_cancel_the_caller() -> None:
     assert run(125).findings == []
 
 
-def test_every_seed_holds() -> None:
-    reports = [run(seed) for seed in range(SEEDS)]
+@seed_batches(2, soak=1000)
+def test_every_seed_holds(seeds: range) -> None:
+    reports = [run(seed) for seed in seeds]
     wrong = {report.seed: report.findings[:2] for report in reports if report.verdict != "held"}
     # Calls need a majority, which the faults of a rare seed take away for the whole run.
-    assert len(wrong) <= SEEDS // 500, wrong
+    assert len(wrong) <= len(seeds) // 500, wrong
     assert all("too few for a verdict" in text for texts in wrong.values() for text in texts), wrong
     assert sum(report.counts["answered"] for report in reports) > 40 * len(reports)
     assert sum(report.counts["turns"] for report in reports) > 70 * len(reports)

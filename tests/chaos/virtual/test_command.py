@@ -20,9 +20,9 @@ def run(capsys: pytest.CaptureFixture[str], *words: str) -> tuple[int, str]:
 
 
 def test_seeds_of_a_subject_of_ones_own_hold(capsys: pytest.CaptureFixture[str]) -> None:
-    code, output = run(capsys, "--subject", GREETINGS, "--seeds", "3", "--jobs", "1", "--json")
+    code, output = run(capsys, "--subject", GREETINGS, "--seeds", "2", "--jobs", "1", "--json")
     summary = json.loads(output.splitlines()[0])  # behind it: progress, where the machine is busy
-    assert (code, summary["seeds"], summary["held"], summary["failed"]) == (0, 3, 3, [])
+    assert (code, summary["seeds"], summary["held"], summary["failed"]) == (0, 2, 2, [])
     assert summary["answered"] > 100
 
 

@@ -21,6 +21,13 @@ SOAK = bool(os.environ.get("QUORATE_SOAK"))
 KINDS = [(kind,) for kind in USUAL] if SOAK else [("halves", "kill", "pause")]
 KNOWN = {"limits": "was exceeded", "barriers": "passed early", "sharing": "too many concurrent"}
 """A fragment of the finding."""
+FIRST_SEEDS = {
+    "limit-spent-in-a-cut": 8,
+    "slice-not-confirmed": 3,
+    "slice-forgotten-early": 4,
+    "party-in-two-rounds": 1,
+}
+"""A seed that is known to find the bug, unless that is 0."""
 SEEDS_MAX = 40
 
 
@@ -37,7 +44,8 @@ def test_the_checks_pass_under_faults(subject: str) -> None:
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant.name)
 def test_the_mutant_is_found(plant: Mutant) -> None:
-    for seed in range(SEEDS_MAX):
+    first = FIRST_SEEDS.get(plant.name, 0)
+    for seed in range(first, first + SEEDS_MAX):
         options = draw(seed, (plant.subject,), seconds=3.0, hosts=3, **plant.world)
         with plant.injected():
             report = Run(options, [SUBJECTS[plant.subject]]).run()

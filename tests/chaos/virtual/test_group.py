@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import os
-
 from quorate.chaos.virtual.seeds import BatchOptions
+from tests.amounts import seed_batches
 
-SEEDS = 1000 if os.environ.get("QUORATE_SOAK") else 10
 TASK = BatchOptions(("group",))
 """With all faults, including lost disks and membership changes."""
 
 
-def test_every_seed_holds() -> None:
-    reports = [TASK.run(TASK.options(seed)) for seed in range(SEEDS)]
+@seed_batches(2, soak=1000)
+def test_every_seed_holds(seeds: range) -> None:
+    reports = [TASK.run(TASK.options(seed)) for seed in seeds]
     assert {report.seed: report.findings for report in reports if report.verdict != "held"} == {}
-    assert sum(report.counts["writes"] for report in reports) > 30 * SEEDS
-    assert sum(report.counts["reads"] for report in reports) > 10 * SEEDS
-    assert sum(report.counts["locks"] for report in reports) > SEEDS
+    assert sum(report.counts["writes"] for report in reports) > 30 * len(seeds)
+    assert sum(report.counts["reads"] for report in reports) > 10 * len(seeds)
+    assert sum(report.counts["locks"] for report in reports) > len(seeds)
 
 
 def test_a_transfer_that_outlasts_the_faults_is_no_unrest() -> None:

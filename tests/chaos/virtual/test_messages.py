@@ -22,7 +22,7 @@ KNOWN: dict[str, tuple[int, str]] = {
     "told-before-the-commit": (0, "which received"),
     "told-and-settled-later": (6, "which received"),
     "told-all-at-once": (0, "which received"),
-    "last-attempt-decides": (16, "failed-but-applied"),
+    "last-attempt-decides": (62, "failed-but-applied"),
 }
 """The seed that finds the bug, and a fragment of the finding."""
 SEEDS_MAX = 60

@@ -183,8 +183,11 @@ def agents_count_on_every_host():
     return run_scenario(scenario())
 
 
-def test_an_agent_on_a_non_owner_keeps_its_state_between_turns(monkeypatch):
+def test_an_agent_on_a_non_owner_keeps_its_state_between_turns():
     assert agents_count_on_every_host()
+
+
+def test_injected_unpinned_state_is_lost_between_turns(monkeypatch):
     monkeypatch.setattr(StoreStates, "pin", lambda held, key: None)
     assert not agents_count_on_every_host()
 

@@ -22,7 +22,7 @@ from tests.inspection import exposition
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 THINGS = 6
 """Of each feature in one round."""
-QUIET_S = 200
+QUIET_S = 200 if SOAK else 100
 """After each round, every retention period passes."""
 TIMERS = {"heartbeat_s": 1.0, "election_min_s": 4.0, "election_max_s": 8.0, "timeout_s": 30.0}
 SHORTENED = {

@@ -18,7 +18,7 @@ from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_b
 from quorate.hosts.agents.runs import step_runner
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
-BATCHES = 100 if SOAK else 4
+BATCHES = 100 if SOAK else 20
 SMALL_BATCH = 10
 SEEDS_PER_MUTANT_MAX = 1000
 LATER_FEATURES = frozenset({"calls", "retention"})
@@ -53,7 +53,9 @@ LATER_MUTANTS = {
 
 
 def test_the_quick_batches_cover_one_three_and_five_hosts():
-    assert {draw_setup(batch, Options()).hosts for batch in range(4)} == {1, 3, 5}
+    for first in range(0, 20, 4):
+        hosts = {draw_setup(batch, Options()).hosts for batch in range(first, first + 4)}
+        assert hosts == {1, 3, 5}
 
 
 @pytest.mark.replay
@@ -61,7 +63,7 @@ def test_the_quick_batches_cover_one_three_and_five_hosts():
 def test_every_program_holds(first, monkeypatch):
     """Four batches are checked together, since a single small one may have no undo by chance."""
     if not SOAK:
-        monkeypatch.setattr(simulation, "BATCH", 25)
+        monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)
     verdicts = [one for batch in range(first, first + 4) for one in run_batch(batch, Options())]
     reports = sorted((one.report for one in verdicts if one.violations), key=len)
     assert not reports, f"{len(reports)} programs failed; the shortest report:\n{reports[0]}"

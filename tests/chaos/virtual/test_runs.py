@@ -31,6 +31,8 @@ KNOWN = {
     "last-step-forgotten": "again although its result was stored",
 }
 """A fragment of the finding."""
+FIRST_SEEDS = {"step-begun-unsure": 3}
+"""A seed that is known to find the bug, unless that is 0."""
 SEEDS_MAX = 60
 
 
@@ -89,7 +91,8 @@ def test_a_host_that_lost_the_agent_cannot_record_a_result() -> None:
 def test_the_mutant_is_found(plant: Mutant) -> None:
     words = KNOWN[plant.name]
     findings: list[str] = []
-    for seed in range(SEEDS_MAX):
+    first = FIRST_SEEDS.get(plant.name, 0)
+    for seed in range(first, first + SEEDS_MAX):
         with plant.injected():
             report = Run(draw(seed, ("runs",), **plant.world), [RunsSubject]).run()
         findings = report.findings if report.verdict == "broken" else []

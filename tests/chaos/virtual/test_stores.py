@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any
 
 import pytest
@@ -12,10 +11,10 @@ from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
 from quorate.chaos.virtual.stores.subject import StoresSubject
+from tests.amounts import seed_batches
 
 MUTANTS = virtual_mutants("stores")
 
-SEEDS = 1000 if os.environ.get("QUORATE_SOAK") else 10
 KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "store-deleted-only-on-leader": (0, ("keys of a deleted store",)),
     "write-to-deleted-store": (5, ("lost a strong write",)),
@@ -46,11 +45,12 @@ def run(seed: int, **world: Any) -> Report:
     return Run(draw(seed, ("stores",), **how), [StoresSubject]).run()
 
 
-def test_every_seed_holds() -> None:
-    reports = [run(seed) for seed in range(SEEDS)]
+@seed_batches(2, soak=1000)
+def test_every_seed_holds(seeds: range) -> None:
+    reports = [run(seed) for seed in seeds]
     assert {report.seed: report.findings for report in reports if report.verdict != "held"} == {}
-    assert sum(report.counts["acked_updates"] for report in reports) > 30 * SEEDS
-    assert sum(report.counts["reads"] for report in reports) > 20 * SEEDS
+    assert sum(report.counts["acked_updates"] for report in reports) > 30 * len(seeds)
+    assert sum(report.counts["reads"] for report in reports) > 20 * len(seeds)
 
 
 def test_there_is_a_known_seed_for_every_mutant() -> None:

@@ -246,5 +246,10 @@ def test_attempts_and_backoff_survive_moves(kind, monkeypatch):
     starts, dead = starts_while_moving(kind)
     assert (len(starts), dead) == (3, 1)
     assert starts[1] - starts[0] >= 10 <= starts[2] - starts[1]
-    monkeypatch.setattr(failure_counts, "write", lambda *_: pause(0))  # the injected bug
+
+
+@pytest.mark.parametrize("kind", ["agent", "reminder"])
+def test_injected_bug_a_move_resets_the_attempts(kind, monkeypatch):
+    monkeypatch.setitem(globals(), "RETRY", Retry(3, delay=20))
+    monkeypatch.setattr(failure_counts, "write", lambda *_: pause(0))
     assert starts_while_moving(kind)[1] == 0

@@ -179,8 +179,12 @@ async def sleep_from_a_lagging_time(seconds):
 
 
 @pytest.mark.parametrize("seconds", [3, 100], ids=["in memory", "unloaded"])
-def test_a_sleep_is_not_shortened_by_a_late_report_of_the_time(seconds, monkeypatch):
+def test_a_sleep_is_not_shortened_by_a_late_report_of_the_time(seconds):
     run_scenario(sleep_from_a_lagging_time(seconds))
+
+
+@pytest.mark.parametrize("seconds", [3, 100], ids=["in memory", "unloaded"])
+def test_injected_bug_a_sleep_ignores_the_delay_of_reports(seconds, monkeypatch):
     monkeypatch.setattr(waits, "REPORT_DELAY_MS", 0)
     with pytest.raises(AssertionError):
         run_scenario(sleep_from_a_lagging_time(seconds))

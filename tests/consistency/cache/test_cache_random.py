@@ -15,6 +15,7 @@ from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.cache_commands import CacheCommands
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
+from tests.amounts import seed_batches
 from tests.consistency.cache.support import CacheHosts, begin, run_with_caches
 
 SEEDS = 400 if os.environ.get("QUORATE_SOAK") else 30
@@ -140,10 +141,11 @@ def run_seeds(seeds: range) -> tuple[int, list[str]]:
     return answers, broken
 
 
-def test_the_cache_guarantees_hold_in_random_runs() -> None:
-    answers, broken = run_seeds(range(SEEDS))
+@seed_batches(6, soak=400)
+def test_the_cache_guarantees_hold_in_random_runs(seeds: range) -> None:
+    answers, broken = run_seeds(seeds)
     assert broken == []
-    assert answers > SEEDS * 10, "there must have been something to break"
+    assert answers > len(seeds) * 10, "there must have been something to break"
 
 
 def lost_invalidation(patch: pytest.MonkeyPatch) -> None:

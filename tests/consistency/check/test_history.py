@@ -15,6 +15,7 @@ from quorate.consistency.check.model_names import MODELS
 from quorate.consistency.check.models import check
 from quorate.consistency.check.timeline import timeline
 from quorate.core.errors import NoQuorum, NotFound, OutcomeUnknown, UsageError
+from tests.amounts import amount
 from tests.consistency.check.history_builder import did, history, lost, write
 from tests.consistency.check.history_builder import read as reads
 from tests.consistency.check.replicas import replicated, sessions
@@ -115,7 +116,7 @@ JSON = st.recursive(
 )
 
 
-@settings(max_examples=150, deadline=None, derandomize=True)
+@settings(max_examples=amount(50, soak=150), deadline=None, derandomize=True)
 @given(JSON, st.dictionaries(st.integers(0, 1 << 53) | st.sampled_from("ab"), st.integers(0, 9)))
 def test_a_written_history_is_read_back(value: Any, versions: dict[Any, int]) -> None:
     event = Event("invoke", 7, 1.25, "write", "k", value, (1, 2), (9, 3), versions, None, "session")

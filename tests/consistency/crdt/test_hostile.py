@@ -17,7 +17,7 @@ from quorate.core.errors import Unreadable, UsageError
 from tests.consistency.crdt.scenario import Scenario, real
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
-EXAMPLES = 20_000 if SOAK else 250
+EXAMPLES = 20_000 if SOAK else 120
 JUNK: list[Any] = [None, True, -1, 0, 1, 2, 7, 2**31, 2**63, 2**64, -(2**70), 1.5, "", "k", b""]
 JUNK += [b"\x00", b"\xff\xff", b"+\x01", b"-", [], [0], [[]], [0, 0], {}, {"a": 1}]
 

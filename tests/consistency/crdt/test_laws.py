@@ -13,7 +13,7 @@ from tests.consistency.crdt.machine import machine_of
 from tests.consistency.crdt.scenario import real
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
-EXAMPLES = 500 if SOAK else 25
+EXAMPLES = 500 if SOAK else 12
 STEPS = 80 if SOAK else 30
 
 

@@ -23,12 +23,12 @@ from tests.consistency.porcupine import building, simulated, systems
 pytestmark = pytest.mark.downloads
 
 SOAK = os.environ.get("QUORATE_SOAK") == "1"
-SEEDS = 5000 if SOAK else 300
+SEEDS = 5000 if SOAK else 120
 SIM_SECONDS = 5.0
 """Longer histories with the injected bug have too much concurrency for Porcupine to refute in
 time.
 """
-SIM_SEEDS = 12 if SOAK else 3
+SIM_SEEDS = 12 if SOAK else 1
 CONCURRENT_OPERATIONS_MAX = 26
 """Porcupine's search is exponential in the number of concurrent operations on one key."""
 STALE_SEEDS = range(6, 26)

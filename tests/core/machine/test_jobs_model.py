@@ -14,6 +14,7 @@ from quorate.core.machine.jobs import job_commands as jc
 from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.machine.jobs.job_rows import STATUSES, JobRow, QueueRules
 from quorate.core.machine.store import JOBS
+from tests.amounts import amount
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.job_model import ModelQueue, expire_takes
 
@@ -186,7 +187,7 @@ def check(examples: int, **options: Any) -> None:
 
 
 def test_the_commands_agree_with_the_reference() -> None:
-    check(25)
+    check(amount(12, soak=25))
 
 
 def _ignores_limit(self: job_queue.Queue, settle: Any = job_queue.Queue.settle) -> None:

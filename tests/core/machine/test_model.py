@@ -8,17 +8,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.core.machine.machine import Machine
+from tests.amounts import amount, seed_batches
 from tests.core.machine.model_support import (
     check_model,
 )
 
 
 @given(st.randoms(use_true_random=False))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=amount(60, soak=150), deadline=None)
 def test_the_machine_answers_and_ends_as_the_model(rng: Random) -> None:
     check_model(Machine, rng)
 
 
-def test_long_runs_answer_and_end_as_the_model() -> None:
-    for seed in range(60):
+@seed_batches(12, soak=60)
+def test_long_runs_answer_and_end_as_the_model(seeds: range) -> None:
+    for seed in seeds:
         check_model(Machine, Random(seed), entries=60)

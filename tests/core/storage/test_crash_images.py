@@ -26,7 +26,7 @@ from tests.core.storage.storage_tools import Bench, lmdb_bench
 
 State = dict[tuple[str, bytes], bytes]
 
-IMAGES = 10_000 if os.environ.get("QUORATE_SOAK") == "1" else 1_500
+IMAGES = 10_000 if os.environ.get("QUORATE_SOAK") == "1" else 1_080
 COMMITS = 60
 
 

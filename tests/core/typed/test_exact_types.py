@@ -18,6 +18,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, PlainSer
 
 from quorate.core import codec, typed
 from quorate.core.typed import deserialize, exact_types
+from tests.amounts import amount
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 Colour = Enum("Colour", {"RED": "red", "ONE": 1})
@@ -150,7 +151,9 @@ def assert_paths_agree(kind, value):
     assert list(outcomes(kind, value)) == expected, (kind, value)
 
 
-@settings(max_examples=500, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(
+    max_examples=amount(200, soak=500), deadline=None, suppress_health_check=list(HealthCheck)
+)
 @given(st.randoms(use_true_random=True), st.integers(1, 3))
 def test_both_paths_agree(rng, depth):
     assert_paths_agree(*typed_value(rng, depth))

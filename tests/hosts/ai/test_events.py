@@ -30,6 +30,7 @@ async def huge() -> str:
 
 class Shop(ai.Chat):
     model = PARROT
+    retry = 2
     tools = (pay, slow)
 
 

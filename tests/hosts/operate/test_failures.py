@@ -167,15 +167,16 @@ async def test_tells_and_work_for_a_missing_agent_are_logged(failures):
 
 
 @pytest.mark.parametrize("is_moved", [False, True])
-async def test_an_undo_gets_a_result_that_is_only_in_memory(is_moved, failures):
+async def test_an_undo_gets_a_result_that_is_only_in_memory(is_moved, failures, monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
     UNDONE.clear()
     async with VirtualCluster.local(3, **FAST) as cluster:
         host = cluster.hosts["a"]
         cluster.hosts["b"].agents.register(Saga)
         await sleep(1)
         agent = await host.agents.start(Saga, "one", hints={"host": "b"})
-        run = await host.runs.start(agent.unstorable(100))
-        await sleep(102)
+        run = await host.runs.start(agent.unstorable(15))
+        await sleep(17)
         if is_moved:  # during the undo
             await cluster.kill("b")
         await sleep(12)

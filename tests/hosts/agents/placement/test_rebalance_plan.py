@@ -18,6 +18,7 @@ from quorate.hosts.agents.placement.rebalance_plan import (
 )
 from quorate.hosts.agents.placement.requirements import Requirements, demand
 from quorate.hosts.agents.placement.selection import HostPool
+from tests.amounts import amount
 from tests.hosts.agents.placement.scenes import (
     ANY,
     check_quotas,
@@ -197,8 +198,8 @@ def test_a_group_that_is_apart_stays_apart() -> None:
 def test_too_much_given_out_is_taken_back_in_the_fewest_moves() -> None:
     full = [host("h0", capacity={"memory_mb": 1000}), host("h1", capacity={"memory_mb": 1000})]
     place = Place(full)
-    for at, amount in enumerate((100, 200, 700, 300)):
-        place.put("h0", f"a{at}", demand("shop", resources={"memory_mb": amount}))
+    for at, memory_mb in enumerate((100, 200, 700, 300)):
+        place.put("h0", f"a{at}", demand("shop", resources={"memory_mb": memory_mb}))
     assert [(move.name, move.why) for move in place.step()] == [("a2", "quota")]
     check_quotas(place.pool, place.counts)
     assert place.step() == []
@@ -296,7 +297,7 @@ def badness(place: Place) -> tuple[float, float]:
 
 
 @given(places(), st.integers(1, 6))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=amount(60, soak=150), deadline=None)
 def test_every_move_makes_it_better_or_leaves_it_as_good(place: Place, moves_max: int) -> None:
     before = Counts(place.counts.agents)
     was = badness(place)

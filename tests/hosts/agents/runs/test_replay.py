@@ -65,16 +65,18 @@ async def test_a_receive_that_real_io_cancels_leaves_its_message(stage, /):
     assert await stage.run == list(range(30)) and cancels
 
 
-async def test_a_run_out_of_memory_keeps_its_asyncio_timers(stage, /):
+async def test_a_run_out_of_memory_keeps_its_asyncio_timers(stage, /, monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
+
     async def body(_):
         began = await quorate.step("began", asyncio.get_running_loop().time)
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(quorate.receive("never"), 100)
+            await asyncio.wait_for(quorate.receive("never"), 30)
         return began
 
-    await stage.start(body, wait_s=50)
+    await stage.start(body, wait_s=10)
     assert (stage.run.status, stage.in_memory()) == ("waiting", 0)
-    await stage.replay(wait_s=48)
+    await stage.replay(wait_s=18)
     assert stage.run.status == "waiting"
     await asyncio.wait_for(stage.run, 4)
 

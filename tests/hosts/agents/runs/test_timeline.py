@@ -119,7 +119,8 @@ async def test_a_long_message_does_not_displace_the_frames():
             assert "[truncated]" in trace
 
 
-async def test_a_delayed_run_says_when_it_begins():
+async def test_a_delayed_run_says_when_it_begins(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
     async with one_on_b(Orders) as (cluster, agent):
         run = await cluster.hosts["a"].runs.start(agent.place("tea", approve=900), delay=20)
         for _ in range(2):
@@ -127,7 +128,7 @@ async def test_a_delayed_run_says_when_it_begins():
             assert found["delayed_until"] - found["started"] == pytest.approx(20, abs=0.5)
             await run.send("other", 1)
             await pause(1)
-        await pause(90)
+        await pause(30)
         assert (run.status, (await run.timeline())["delayed_until"]) == ("waiting", None)
 
 
