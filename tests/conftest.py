@@ -50,6 +50,12 @@ def pytest_configure(config):
     config.pluginmanager.register(cpu_times.Recorder())
 
 
+@pytest.fixture
+def quick_unloading(monkeypatch):
+    """Make a waiting run leave memory within 5 s instead of 45."""
+    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_assertrepr_compare():
     # If either variable is set, pytest diffs both operands in full. That takes minutes for large

@@ -52,10 +52,21 @@ async def check_slices(open_watch: Callable[[quorate.Host], Any]) -> None:
     ],
     ids=["keys", "topic"],
 )
-def test_an_iteration_delivers_a_bounded_slice(
+def test_an_iteration_delivers_a_bounded_slice(open_watch: Any) -> None:
+    run(check_slices(open_watch))
+
+
+@pytest.mark.parametrize(
+    "open_watch",
+    [
+        lambda host: host.kv.watch("key/", from_revision=1),
+        lambda host: host.topic("news").watch(after=0),
+    ],
+    ids=["keys", "topic"],
+)
+def test_injected_bug_an_iteration_delivers_everything(
     open_watch: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run(check_slices(open_watch))
     monkeypatch.setattr(history_reader, "SLICE_EVENTS", 10**9)
     with pytest.raises(AssertionError, match="too much in one iteration"):
         run(check_slices(open_watch))
@@ -86,6 +97,9 @@ async def check_sharing(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_watches_share_decoded_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     run(check_sharing(monkeypatch))
+
+
+def test_injected_bug_decoded_pages_are_not_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history_reader, "insort", lambda *args, key: None)
     with pytest.raises(AssertionError, match="not shared"):
         run(check_sharing(monkeypatch))

@@ -18,7 +18,7 @@ from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_b
 from quorate.hosts.agents.runs import step_runner
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
-BATCHES = 100 if SOAK else 20
+FIRST_BATCHES = range(0, 100, 4 if SOAK else 20)
 SMALL_BATCH = 10
 SEEDS_PER_MUTANT_MAX = 1000
 LATER_FEATURES = frozenset({"calls", "retention"})
@@ -53,13 +53,13 @@ LATER_MUTANTS = {
 
 
 def test_the_quick_batches_cover_one_three_and_five_hosts():
-    for first in range(0, 20, 4):
+    for first in range(0, 100, 20):
         hosts = {draw_setup(batch, Options()).hosts for batch in range(first, first + 4)}
         assert hosts == {1, 3, 5}
 
 
 @pytest.mark.replay
-@pytest.mark.parametrize("first", range(0, BATCHES, 4))
+@pytest.mark.parametrize("first", FIRST_BATCHES)
 def test_every_program_holds(first, monkeypatch):
     """Four batches are checked together, since a single small one may have no undo by chance."""
     if not SOAK:

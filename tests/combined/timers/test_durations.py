@@ -215,9 +215,12 @@ async def plan_right_after_a_restart(hosts):
 
 
 @pytest.mark.parametrize("hosts", [3, 5])
-def test_a_duration_that_begins_before_the_host_knows_the_time_is_not_short(hosts, monkeypatch):
+def test_a_duration_that_begins_before_the_host_knows_the_time_is_not_short(hosts):
     run_scenario(plan_right_after_a_restart(hosts))
-    ENDED.clear()
+
+
+@pytest.mark.parametrize("hosts", [3, 5])
+def test_injected_bug_a_duration_begins_at_a_stale_time(hosts, monkeypatch):
     monkeypatch.setattr(Group, "read_time_ms", lambda *_: pause(0))
     with pytest.raises(AssertionError, match="delay"):
         run_scenario(plan_right_after_a_restart(hosts))
@@ -237,8 +240,11 @@ async def finish_a_job_with_a_stale_time():
         assert await queue.list(status="done"), "the result was dropped early"
 
 
-def test_a_job_that_ends_before_its_host_knows_the_time_is_kept_in_full(monkeypatch):
+def test_a_job_that_ends_before_its_host_knows_the_time_is_kept_in_full():
     run_scenario(finish_a_job_with_a_stale_time())
+
+
+def test_injected_bug_a_job_ends_at_a_stale_time(monkeypatch):
     monkeypatch.setattr(ClusterTime, "is_stale", False)
     with pytest.raises(AssertionError, match="dropped early"):
         run_scenario(finish_a_job_with_a_stale_time())

@@ -125,7 +125,7 @@ def test_a_written_history_is_read_back(value: Any, versions: dict[Any, int]) ->
         assert getattr(again, name) == getattr(event, name)
 
 
-@settings(max_examples=150, deadline=None, derandomize=True)
+@settings(max_examples=amount(70, soak=150), deadline=None, derandomize=True)
 @given(st.lists(JSON, max_size=6), st.sampled_from(list(MODELS)), st.data())
 def test_rubbish_is_an_error_or_a_verdict(values: list[Any], model: str, data: Any) -> None:
     """For any arguments and responses, a checker returns a verdict or reports malformed input."""

@@ -23,6 +23,7 @@ from quorate.consistency.store.merge_functions import (
 )
 from quorate.core import codec
 from quorate.core.errors import UsageError
+from tests.amounts import amount
 
 plain = st.recursive(
     st.none()
@@ -37,7 +38,9 @@ plain = st.recursive(
 
 
 @given(st.lists(plain, min_size=2, max_size=3))
-@settings(max_examples=300, deadline=None, derandomize="QUORATE_SOAK" not in os.environ)
+@settings(
+    max_examples=amount(120, soak=300), deadline=None, derandomize="QUORATE_SOAK" not in os.environ
+)
 def test_the_built_in_merge_passes_the_merge_checks(values: list[Any]) -> None:
     assert counterexample(semantic_merge, values) == ""
     merged = {canonical(semantic_merge(list(order))) for order in permutations(values)}

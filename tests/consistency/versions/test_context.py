@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from quorate.consistency.versions.context import CausalContext, common, without
 from quorate.core.codec import Malformed, dumps, loads
+from tests.amounts import amount
 
 INTERVALS = st.lists(
     st.tuples(st.integers(1, 3), st.integers(0, 12), st.integers(0, 5)), max_size=8
@@ -28,7 +29,7 @@ def read(context: CausalContext) -> set[tuple[int, int]]:
     return {(a, s) for a in range(1, 4) for s in range(30) if context.contains(a, s)}
 
 
-@settings(max_examples=300, deadline=None, derandomize=True)
+@settings(max_examples=amount(120, soak=300), deadline=None, derandomize=True)
 @given(INTERVALS, INTERVALS, st.randoms(use_true_random=False))
 def test_a_context_is_a_set_of_dots(
     first: list[tuple[int, int, int]], second: list[tuple[int, int, int]], rng: Any
@@ -48,7 +49,7 @@ def test_a_context_is_a_set_of_dots(
     assert CausalContext.from_wire(loads(dumps(one.wire()))) == one
 
 
-@settings(max_examples=300, deadline=None, derandomize=True)
+@settings(max_examples=amount(120, soak=300), deadline=None, derandomize=True)
 @given(INTERVALS, INTERVALS)
 def test_contexts_have_an_intersection_and_a_difference(
     first: list[tuple[int, int, int]], second: list[tuple[int, int, int]]

@@ -119,8 +119,12 @@ BUGS = {
 
 
 @pytest.mark.parametrize("condition", BUGS)
-def test_a_safety_condition_holds_and_its_removal_is_caught(condition, monkeypatch):
+def test_a_safety_condition_holds(condition):
     run_scenario(condition())
+
+
+@pytest.mark.parametrize("condition", BUGS)
+def test_the_removal_of_a_safety_condition_is_caught(condition, monkeypatch):
     edit_method(monkeypatch, *BUGS[condition])
     with pytest.raises(AssertionError):
         run_scenario(condition())

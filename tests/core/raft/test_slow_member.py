@@ -1,9 +1,10 @@
 """The lag monitor tells a slow member from a slow group."""
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.core.raft.slow_member import LagMonitor
+from tests.amounts import amount
 
 TICK_S = 0.05
 
@@ -34,6 +35,7 @@ class Member:
                 self.states.append(bool(self.lag.stalled))
 
 
+@settings(max_examples=amount(30, soak=100))
 @given(st.floats(0.05, 9), st.floats(0.75, 1.5))
 def test_equally_slow_disks_stall_no_member(sync_s, ratio):
     member = Member()
@@ -41,6 +43,7 @@ def test_equally_slow_disks_stall_no_member(sync_s, ratio):
     assert member.states == [False]
 
 
+@settings(max_examples=amount(30, soak=100))
 @given(st.floats(2.6, 100))
 def test_a_slow_disk_stalls_its_member_once(sync_s):
     member = Member()

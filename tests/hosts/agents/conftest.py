@@ -89,4 +89,4 @@ async def settle(*hosts: Host) -> None:
 async def until(holds: Callable[[], object]) -> None:
     """Run the hosts until the condition holds, or until the scenario times out."""
     while not holds():  # noqa: ASYNC110 - there is no one event: everything the hosts do may be it
-        await asyncio.sleep(0.001)  # tidy-ok: virtual time
+        await asyncio.sleep(0.001)  # tidy-ok: the scenario has a deadline

@@ -90,15 +90,16 @@ async def events(run, kind):
     return [event async for event in ai.events_of(run) if isinstance(event, kind)]
 
 
+@pytest.mark.usefixtures("quick_unloading")
 @pytest.mark.parametrize("bug", [False, True])
 async def test_parallel_and_nested_approvals_appear_once_across_a_failover(bug, monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
     if bug:  # each attempt forwards the events under a new name
         names = iter("abcdefghijkl")
         monkeypatch.setattr(delegation, "StepOutput", lambda to, _: StepOutput(to, next(names)))
     async with one_on_b(Front) as (cluster, chat):
         run, asks = await asking(cluster, chat)
-        await pause(10)  # the waiting runs leave memory
+        await pause(10)
+        assert len(await cluster.hosts["a"].runs.list(status="waiting")) == 2
         await cluster.kill("b")
         chat = chat.options(timeout=30, retry=20)
         assert await chat.approvals() == asks and not PAID

@@ -166,9 +166,9 @@ async def test_tells_and_work_for_a_missing_agent_are_logged(failures):
         assert (len(failures()), total(cluster, "messages"), total(cluster, "runs")) == (4, 3, 1)
 
 
+@pytest.mark.usefixtures("quick_unloading")
 @pytest.mark.parametrize("is_moved", [False, True])
-async def test_an_undo_gets_a_result_that_is_only_in_memory(is_moved, failures, monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
+async def test_an_undo_gets_a_result_that_is_only_in_memory(is_moved, failures):
     UNDONE.clear()
     async with VirtualCluster.local(3, **FAST) as cluster:
         host = cluster.hosts["a"]

@@ -25,13 +25,15 @@ class Cart(quorate.Agent):
         return count
 
 class TestCart:
-    @pytest.mark.quorate(hosts=3, agents=[Cart], virtual=True, nemesis="kills,cuts", seeds=20)
+    @pytest.mark.quorate(hosts=3, agents=[Cart], virtual=True, nemesis="kills,cuts", seeds=40)
     async def test_it(self, quorate_cluster):
         cart = await quorate_cluster.hosts["a"].agents.start(Cart, "cart:1")
         with contextlib.suppress(quorate.QuorateError):
             for count in range(1, 30):
                 assert await cart.add("apple") == count
 """
+FAILING_SEED = 11
+"""Traffic changes with the code, so the later seeds of `FORGETFUL` are tried too."""
 IDLE = """
 import asyncio, pytest
 
@@ -74,7 +76,9 @@ class Counter(quorate.Agent):
 
 def test_a_failure_shows_the_calls_among_few_faults_and_a_command_that_replays_it(tmp_path):
     (tmp_path / "test cart.py").write_text(FORGETFUL)
-    said = run_pytest(tmp_path, "test cart.py", "-x", f"--quorate-shrink={PROCESS_S}").stdout
+    passing = (f"--deselect=test cart.py::TestCart::test_it[seed{n}]" for n in range(FAILING_SEED))
+    options = ("-x", f"--quorate-shrink={PROCESS_S}", *passing)
+    said = run_pytest(tmp_path, "test cart.py", *options).stdout
     assert re.search(r"Shrunk from [2-9] to 1 faults", said), said
     assert re.search(r"\d a?\s+a  cart:1.add\('apple'\) -> \d.*\[test cart.py:16\]", said), said
     assert re.search(r"[bc]  cart:1: state.put\('apple', \d+\) -> ok  \[test cart.py:7\]", said)

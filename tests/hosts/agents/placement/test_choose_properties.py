@@ -11,6 +11,7 @@ from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import HostPool, explain, short_of
+from tests.amounts import amount
 from tests.hosts.agents.placement.scenes import (
     ANY,
     check_bound,
@@ -44,7 +45,7 @@ def obeys_needs(view: HostView, what: Requirements) -> bool:
 
 
 @given(pools(), st.lists(demands(), max_size=40), st.randoms(use_true_random=False))
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=amount(60, soak=150), deadline=None)
 def test_needs_and_quotas_hold_for_every_agent(
     pool: HostPool, wanted: list[Requirements], chance: Any
 ) -> None:

@@ -225,13 +225,14 @@ async def test_the_attempts_of_a_step_and_of_an_undo_retry_their_children():
 
 
 async def unloads(form):
-    async with family(lambda *both: form(*both, "x", 100)) as (cluster, _, run):
-        await pause(55)
+    async with family(lambda *both: form(*both, "x", 20)) as (cluster, _, run):
+        await pause(8)
         assert run.status == "waiting"
         await cluster.stop_host("b")
         assert await ended(run) == "done"
 
 
+@pytest.mark.usefixtures("quick_unloading")
 @pytest.mark.parametrize("form", [awaited, started, with_id])
 def test_a_parent_is_unloaded_while_it_waits(form):
     run_scenario(unloads(form))
@@ -273,12 +274,13 @@ async def test_the_ids_of_children_count_towards_the_size_of_a_page(monkeypatch)
         assert len(await host.runs.list("[pq]")) == 1
 
 
+@pytest.mark.usefixtures("quick_unloading")
 async def test_a_timeout_cancels_an_awaited_child_but_the_calls_own_timeout_does_not():
     async def body(agent, worker):
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(worker.work("slow", 20), 5)
         with pytest.raises(quorate.RunStarted):
-            await worker.options(timeout=80).work("patient", 90)
+            await worker.options(timeout=16).work("patient", 26)
 
     async with family(body) as (_, _, run):
         await run
@@ -361,6 +363,7 @@ async def test_a_run_that_another_caller_started_is_not_cancelled():
         assert await shared == "x"
 
 
+@pytest.mark.usefixtures("quick_unloading")
 async def test_types_streams_random_arguments_and_ordinary_calls_by_name():
     async def body(agent, worker):
         assert await worker.typed(Receipt("r")) == Receipt("r")
@@ -369,7 +372,7 @@ async def test_types_streams_random_arguments_and_ordinary_calls_by_name():
             assert [word async for word in call] == ["word"]
             assert await call == "spoken"
         assert await agent.agents.get("worker").hear("plain") == "plain"
-        await agent.agents.get(Worker, "other").work(str(uuid.uuid4()), 100)
+        await agent.agents.get(Worker, "other").work(str(uuid.uuid4()), 15)
 
     async with family(body) as (_, host, run):
         await run
@@ -384,13 +387,14 @@ async def test_a_step_that_holds_the_turn_cannot_await_a_child_of_its_agent():
         assert len(await host.runs.list()) == 1
 
 
+@pytest.mark.usefixtures("quick_unloading")
 async def test_a_run_from_before_links_continues_and_its_later_calls_are_children(monkeypatch):
     async def body(agent, worker):
         first = await worker.work("early")
         await quorate.step("between", note, "between")
         await quorate.receive("go")
         second = await worker.work("late")
-        await quorate.sleep(100)
+        await quorate.sleep(15)
         return first, second
 
     monkeypatch.setattr(child_links, "LINKS_VERSION", 99)
@@ -495,6 +499,7 @@ async def nothing(*_):
     pass
 
 
+@pytest.mark.usefixtures("quick_unloading")
 @pytest.mark.parametrize(
     ("target", "bug", "scenario"),
     [

@@ -5,11 +5,12 @@ from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
-from hypothesis import example, given
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import quorate
 from quorate.hosts.agents.runs.cron import next_due_ms
+from tests.amounts import amount
 
 CHANGES = [
     ("Europe/Berlin", "2027-03-28T01:00Z"),
@@ -49,6 +50,7 @@ def due_by_the_manual(minutes, hours, zone, start_s, stop_s):
             yield at_s
 
 
+@settings(max_examples=amount(30, soak=100))
 @given(st.sampled_from(CHANGES), cron_fields(60), cron_fields(24), st.integers(0, 8 * 3600))
 @example(CHANGES[0], ("0", [0]), ("*/2", range(0, 24, 2)), 0)
 @example(CHANGES[1], ("0", [0]), ("*/2", range(0, 24, 2)), 0)

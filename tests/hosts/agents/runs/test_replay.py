@@ -65,9 +65,8 @@ async def test_a_receive_that_real_io_cancels_leaves_its_message(stage, /):
     assert await stage.run == list(range(30)) and cancels
 
 
-async def test_a_run_out_of_memory_keeps_its_asyncio_timers(stage, /, monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
-
+@pytest.mark.usefixtures("quick_unloading")
+async def test_a_run_out_of_memory_keeps_its_asyncio_timers(stage, /):
     async def body(_):
         began = await quorate.step("began", asyncio.get_running_loop().time)
         with pytest.raises(TimeoutError):
@@ -81,16 +80,17 @@ async def test_a_run_out_of_memory_keeps_its_asyncio_timers(stage, /, monkeypatc
     await asyncio.wait_for(stage.run, 4)
 
 
+@pytest.mark.usefixtures("quick_unloading")
 async def test_messages_do_not_end_a_delay(stage, /):
     async def body(_):
         await step("first")
         return [await quorate.receive("n") for _ in range(30)]
 
-    await stage.start(body, delay=40)
+    await stage.start(body, delay=12)
     await asyncio.gather(*(stage.run.send("n", number) for number in range(29)))
-    await stage.replay(wait_s=30)
+    await stage.replay(wait_s=8)
     assert (stage.run.status, EFFECTS) == ("waiting", [])
-    await pause(60)
+    await pause(12)
     assert (stage.run.status, EFFECTS) == ("waiting", ["first"])
     await stage.run.send("n", 29)
     assert sorted(await stage.run) == list(range(30))

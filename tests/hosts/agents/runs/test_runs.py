@@ -120,6 +120,7 @@ async def test_a_run_that_fails_is_undone_and_can_be_tried_again() -> None:
         assert (DONE["first"], DONE["fourth"]) == (2, 2)
 
 
+@pytest.mark.usefixtures("quick_unloading")
 async def test_cancelled_it_is_undone() -> None:
     async with writers() as (cluster, writer):
         a = cluster.hosts["a"]
@@ -132,7 +133,8 @@ async def test_cancelled_it_is_undone() -> None:
         assert DONE["withdrawn <first>"] == 1 and not DONE["second"]
         await run.cancel()
         waits = await a.runs.start(writer.approved())
-        await asyncio.sleep(50)  # tidy-ok: virtual time
+        await asyncio.sleep(6)  # tidy-ok: virtual time
+        assert waits.status == "waiting"
         await waits.cancel()
         with pytest.raises(Cancelled):
             await waits

@@ -50,6 +50,7 @@ async def test_the_timeline_of_a_failed_run_has_its_arguments_steps_and_error(ho
         assert charge["failed_attempts"][1]["ended"] < charge["last_started"] < charge["ended"]
 
 
+@pytest.mark.usefixtures("quick_unloading")
 async def test_work_in_progress_and_its_cancellation():
     async with one_on_b(Orders) as (cluster, agent):
         start = cluster.hosts["a"].runs.start
@@ -57,7 +58,7 @@ async def test_work_in_progress_and_its_cancellation():
             await start(agent.place("tea", **options))
             for options in ({"mode": "hang"}, {"failures": 9, "delay": 900}, {"approve": 0})
         ]
-        for seconds in (1.5, 65):  # the wait has no row at first, and is unloaded at last
+        for seconds in (1.5, 12):  # the wait has no row at first, and is unloaded at last
             await pause(seconds)
             found = [await run.timeline() for run in runs]
             assert [outline(one)[-1] for one in found] == [
@@ -119,8 +120,8 @@ async def test_a_long_message_does_not_displace_the_frames():
             assert "[truncated]" in trace
 
 
-async def test_a_delayed_run_says_when_it_begins(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
+@pytest.mark.usefixtures("quick_unloading")
+async def test_a_delayed_run_says_when_it_begins():
     async with one_on_b(Orders) as (cluster, agent):
         run = await cluster.hosts["a"].runs.start(agent.place("tea", approve=900), delay=20)
         for _ in range(2):
