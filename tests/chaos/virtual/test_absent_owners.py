@@ -29,7 +29,7 @@ def keys_back_after_a_partition(apart_s):
     """An isolated host writes keys, and the majority deletes them later."""
 
     async def scenario():
-        async with VirtualCluster.local(4, store_dead_after_s=3, **FAST) as cluster:
+        async with VirtualCluster.local(4, store_dead_after_s=3) as cluster:
             store, keys = cluster.hosts["a"].store("s"), [f"session/{n}" for n in range(6)]
             for key in keys:
                 await store.put(key, "logged in", wait_for=3)
@@ -63,7 +63,7 @@ def orphans_return(meanwhile):
     """Both owners of some keys are away long enough for other hosts to take the keys over."""
 
     async def scenario():
-        async with VirtualCluster.local(5, store_dead_after_s=3, **FAST) as cluster:
+        async with VirtualCluster.local(5, store_dead_after_s=3) as cluster:
             stores = {n: host.store("s", replicas=2) for n, host in cluster.hosts.items()}
             await asyncio.gather(*(store.get("any") for store in stores.values()))
             await asyncio.sleep(4)

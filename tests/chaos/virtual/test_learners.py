@@ -54,7 +54,7 @@ async def cart_of_the_learners(host, prefix, placed_on):
 @asynccontextmanager
 async def stopped_learners(wait_s=DEAD_AFTER_S + 8):
     """Yield a cluster and two carts whose learners have stopped. Only one cart has had to move."""
-    async with VirtualCluster.local(3, store_dead_after_s=DEAD_AFTER_S, **FAST) as cluster:
+    async with VirtualCluster.local(3, store_dead_after_s=DEAD_AFTER_S) as cluster:
         for host in cluster.hosts.values():
             host.agents.register(Cart)
         for host_id in LEARNERS:

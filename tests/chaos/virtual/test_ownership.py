@@ -167,7 +167,7 @@ class Tally(quorate.Agent):
 
 def agents_count_on_every_host():
     async def scenario():
-        async with VirtualCluster.local(5, **FAST) as cluster:
+        async with VirtualCluster.local(5) as cluster:
             for host in cluster.hosts.values():
                 host.agents.register(Tally)
             agents = cluster.hosts["a"].agents

@@ -32,7 +32,7 @@ def test_the_snapshots_of_the_control_contain_its_data() -> None:
 
 
 def test_the_old_command_runs_the_group(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seed", "1"]) == 0
+    assert main(["--seed", "1", "--seconds", "2"]) == 0
     assert "seed 1, group: held" in capsys.readouterr().out
     assert main(["--seeds", "3", "--plant", "S13", "--jobs", "1"]) == 0
     assert "cannot read" in capsys.readouterr().out

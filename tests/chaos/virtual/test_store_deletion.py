@@ -13,7 +13,7 @@ from tests.scenarios import FAST, run_scenario
 @pytest.mark.parametrize("name", ["s", "é" * 23])
 def test_a_host_that_was_away_brings_nothing_back(name):
     async def scenario():
-        async with VirtualCluster.local(3, **FAST) as cluster:
+        async with VirtualCluster.local(3) as cluster:
             a, b, _ = cluster.hosts.values()
             old, changes = b.store(name), []
             log = old.events("log")

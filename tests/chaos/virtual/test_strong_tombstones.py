@@ -35,7 +35,7 @@ async def visible(cluster):
 
 def visible_after_collection(hosts):
     async def scenario():
-        async with VirtualCluster.local(hosts, **FAST) as cluster:
+        async with VirtualCluster.local(hosts) as cluster:
             store = cluster.hosts["a"].store("s")
             for number, key in enumerate(KEYS):
                 await store.put(key, 1, consistency=("strong", "eventual")[number % 2])
@@ -66,7 +66,7 @@ def visible_after_a_partition():
     """An isolated host writes keys, and the majority deletes them strongly later."""
 
     async def scenario():
-        async with VirtualCluster.local(4, store_dead_after_s=3, **FAST) as cluster:
+        async with VirtualCluster.local(4, store_dead_after_s=3) as cluster:
             store = cluster.hosts["a"].store("s")
             await store.get("any")
             await asyncio.sleep(2)
@@ -95,7 +95,7 @@ def test_injected_collection_without_an_absent_member_brings_keys_back(monkeypat
 
 
 async def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again():
-    async with VirtualCluster.local(3, **FAST) as cluster:
+    async with VirtualCluster.local(3) as cluster:
         host = cluster.hosts["a"]
         store, session = host.store("s"), host.session()
         await store.put("k", 1, consistency="strong")
@@ -108,7 +108,7 @@ async def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again(
 
 
 async def test_a_strong_delete_invalidates_a_cached_value_before_and_after_its_collection():
-    async with VirtualCluster.local(3, **FAST) as cluster:
+    async with VirtualCluster.local(3) as cluster:
         host = cluster.hosts["a"]
         store, cache = host.store("s"), host.cache("prices", ttl=3600)
 
@@ -129,7 +129,7 @@ async def test_a_strong_delete_invalidates_a_cached_value_before_and_after_its_c
 
 
 async def test_tombstones_from_before_the_upgrade_are_collected():
-    async with VirtualCluster.local(3, command_version_max=8, **FAST) as cluster:
+    async with VirtualCluster.local(3, command_version_max=8) as cluster:
         host = cluster.hosts["a"]
         for key in KEYS:
             await host.store("s").put(key, 1)
@@ -144,7 +144,7 @@ async def test_tombstones_from_before_the_upgrade_are_collected():
 
 @pytest.mark.parametrize("call", ["promote", "update"])
 async def test_a_write_from_an_eventual_value_does_not_undo_a_concurrent_strong_delete(call):
-    async with VirtualCluster.local(3, **FAST) as cluster:
+    async with VirtualCluster.local(3) as cluster:
         a, b = cluster.hosts["a"].store("s"), cluster.hosts["b"].store("s")
         await b.get("any")
 
@@ -164,7 +164,7 @@ async def test_a_write_from_an_eventual_value_does_not_undo_a_concurrent_strong_
 
 
 async def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collection():
-    async with VirtualCluster.local(5, **FAST) as cluster:
+    async with VirtualCluster.local(5) as cluster:
         place = Place(cluster.hosts["a"])
         await place.hold(600)
         await asyncio.sleep(3)

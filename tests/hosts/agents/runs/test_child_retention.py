@@ -17,7 +17,14 @@ from tests.hosts.agents.runs.stored import commit, writes_of
 from tests.hosts.agents.runs.support import ROUND_S, owners, parts_of
 from tests.hosts.deploy_check.clusters import running
 
-EXPIRED_S = 60 + 4 * ROUND_S
+pytestmark = pytest.mark.usefixtures("quick_unloading")
+RETENTION_S = 15
+EXPIRED_S = RETENTION_S + 4 * ROUND_S
+
+
+@pytest.fixture(autouse=True)
+def short_retention(monkeypatch):
+    monkeypatch.setattr(retention, "RETENTION_MIN_S", RETENTION_S)
 
 
 async def children_stay_with_their_parent(count):
@@ -28,13 +35,13 @@ async def children_stay_with_their_parent(count):
         return [await child for child in children]
 
     async with family(body) as (_, host, run):
-        await host.runs.set_retention(60)
-        await pause(30 + EXPIRED_S)
+        await host.runs.set_retention(RETENTION_S)
+        await pause(2 * ROUND_S + EXPIRED_S)
         await run.send("go")
         assert await run == list(range(count))
-        await pause(50)
+        await pause(RETENTION_S - ROUND_S)
         assert len(owners(host)) == count + 3
-        await pause(EXPIRED_S - 50)
+        await pause(5 * ROUND_S)
         assert not owners(host) and not host.machine.kv_range(ns=retention.ENDED)
 
 
@@ -59,7 +66,7 @@ def test_a_parent_without_its_journal_releases_its_children(how):
 
     async def scenario():
         async with family(body) as (_, host, run):
-            await host.runs.set_retention(60)
+            await host.runs.set_retention(RETENTION_S)
             await pause(EXPIRED_S)
             assert len(owners(host)) == 2
             await run.send("go", how)
@@ -108,7 +115,7 @@ def test_runs_that_reuse_each_others_ids_do_not_keep_each_other():
 
     async def scenario():
         async with family(body) as (_, host, _):
-            await host.runs.set_retention(60)
+            await host.runs.set_retention(RETENTION_S)
             for id_ in ("p", "child"):
                 await host.runs.get(id_).send("go")
                 await pause(EXPIRED_S)
