@@ -48,14 +48,12 @@ def crash_at(number):
 
 
 async def main(folder, job, options):
-    assert Path(quorate.hosts.__file__).is_relative_to(Path.cwd()), "the wrong tree was imported"
     if "crash_at" in options:
         crash_at(options["crash_at"])
     async with quorate.Host("a", data=folder, **options.get("settings", {})) as host:
         await host.ready(60)
         if options.get("health"):
-            print(json.dumps([problem.kind for problem in (await host.health()).problems]))
-            return
+            return [problem.kind for problem in (await host.health()).problems]
         if options.get("finalize"):
             await host.finalize_upgrade(timeout=60)
         await host.kv.put("short-lived", 1, ttl=60, timeout=60)  # waits for the switch
@@ -69,10 +67,11 @@ async def main(folder, job, options):
         depth = (await queue.describe())["depth"]
         version = host.status().get("command_version")
         large = getattr(getattr(host.machine._kv, "large", None), "count", None)
-        print(json.dumps({"jobs": jobs, "depth": depth, "version": version, "large": large}))
+        return {"jobs": jobs, "depth": depth, "version": version, "large": large}
 
 
 if __name__ == "__main__":
     import quorate.hosts
 
-    asyncio.run(main(sys.argv[1], sys.argv[2], json.loads(sys.argv[3])))
+    assert Path(quorate.hosts.__file__).is_relative_to(Path.cwd()), "the wrong tree was imported"
+    print(json.dumps(asyncio.run(main(sys.argv[1], sys.argv[2], json.loads(sys.argv[3])))))

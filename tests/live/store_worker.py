@@ -16,6 +16,7 @@ from quorate import Host
 from quorate.core.errors import QuorateError
 
 WRITERS = 8
+PAUSE_S = 0.002 if os.environ.get("QUORATE_SOAK") == "1" else 0.04
 STORE = "proof"
 
 
@@ -56,7 +57,7 @@ class Worker:
             except QuorateError as error:
                 tell("error", error=type(error).__name__, outcome=error.outcome)
                 await asyncio.sleep(0.05)
-            await asyncio.sleep(0.002)
+            await asyncio.sleep(PAUSE_S)
 
     async def dump(self) -> None:
         replica = self.host.stores.replica

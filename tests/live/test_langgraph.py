@@ -17,7 +17,7 @@ from quorate.langgraph import QuorateSaver, QuorateStore
 from tests.hosts.adapters.graphs import blocks_and_asks, chain, check_conformance, thread
 from tests.hosts.client.cluster_support import PATIENT, TOKEN, hosts, ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("langgraph")]  # one fixture
 
 
 def remembers(state, *, store):

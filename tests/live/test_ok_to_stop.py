@@ -9,6 +9,7 @@ import pytest
 
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses
+from tests.live.processes import quorate
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
 from tests.tidy.source import ROOT
 
@@ -44,7 +45,7 @@ def test_an_upgraded_host_answers_for_hosts_of_an_earlier_release(commit, tmp_pa
         return process
 
     def command(*words, via="a"):
-        return run_python(ROOT, "-m", "quorate", *words, "--admin", ",".join(map(admins.get, via)))
+        return quorate(*words, "--admin", ",".join(map(admins.get, via)))
 
     def check(host, *words):
         done = command("member", "ok-to-stop", host, "--json", *words)

@@ -93,10 +93,12 @@ def test_only_the_platform_module_uses_calls_that_differ_between_systems():
     differing = {"sys.platform", "os.fsync", "os.fdatasync", "os.posix_fallocate", "os.uname"}
     differing |= {"os.register_at_fork", "os.sched_getaffinity", "select.epoll"}
     differing |= {"time.clock_gettime", "time.CLOCK_BOOTTIME"}
+    names = {call.partition(".")[2] for call in differing}
     users = {
         source.path
         for source in python_sources()
         if source.layer in ("core", "consistency", "hosts")
+        if any(f".{name}" in source.text for name in names)  # parsing every file takes seconds
         for node in source.nodes
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name)
         if f"{node.value.id}.{node.attr}" in differing

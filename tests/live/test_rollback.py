@@ -29,6 +29,8 @@ def attempt(tree, folder, job, **options):
 
 
 def run(tree, folder, job, **options):
+    if tree == ROOT:  # a process would spend most of its time on imports
+        return asyncio.run(rollback_host.main(folder, job, options))
     done = attempt(tree, folder, job, **options)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)

@@ -13,7 +13,7 @@ from tests.hosts.adapters import contracts
 from tests.hosts.client.cluster_support import scenario
 from tests.live.three_hosts import ThreeHosts
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("session and store")]  # one fixture
 
 
 def client(hosts: ThreeHosts) -> quorate.Client:

@@ -33,6 +33,7 @@ def write_after(hosts, role, number):
         async with quorate.connect(host.admin, **PATIENT) as client:
             until = time.monotonic() + random.uniform(2, 2.5)  # any phase of the client's pulses
             while time.monotonic() < until:
+                await asyncio.sleep(0.02)
                 await client.kv.put("key", 0, retry=10)
             before, began = client.statistics()["host"], time.monotonic()
             process = hosts[before].process

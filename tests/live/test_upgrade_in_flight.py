@@ -126,8 +126,8 @@ def of_kind(items, *kinds):
     return {item for item in items if item.partition(".")[0] in kinds}
 
 
-async def stored_keys(client):
-    return {record.value for record in await client.kv.range("item/", limit=10_000)}
+async def stored_keys(client, kind):
+    return {record.value for record in await client.kv.range(f"item/{kind}.", limit=10_000)}
 
 
 async def watch_expiry(client, deployment, gone):
@@ -135,7 +135,7 @@ async def watch_expiry(client, deployment, gone):
     while True:
         written = of_kind(deployment.ledger()["acknowledged"], "ttl")
         with suppress(quorate.Unavailable):
-            for item in written - await stored_keys(client):
+            for item in written - await stored_keys(client, "ttl"):
                 gone.setdefault(item, time.monotonic())
         await asyncio.sleep(0.2)
 
@@ -157,7 +157,7 @@ async def unfinished(client, ledger, gone):
         | of_kind(items, "run") - runs
         | of_kind(items, "message") - ledger["consumed"].keys()
         | of_kind(items, "run", "message", "reminder") - (await tallies(client)).keys()
-        | of_kind(items, "key") - await stored_keys(client)
+        | of_kind(items, "key") - await stored_keys(client, "key")
         | of_kind(items, "ttl") - gone.keys()
     )
 

@@ -9,6 +9,7 @@ is closed.
 import asyncio
 import json
 import os
+import random
 import signal
 import sys
 import time
@@ -21,7 +22,8 @@ import quorate
 SECRET = "a-shared-secret-for-tests"
 DELAY_S = 3.0
 """Of jobs, sleeps, reminders and TTLs: long enough to span the replacement of a host."""
-INTERVAL_S = 0.6
+INTERVAL_S = 0.6 if os.environ.get("QUORATE_SOAK") == "1" else 1.5
+"""The mean pause between items of one kind. Even the longest is shorter than `DELAY_S`."""
 AGENTS = 4
 KINDS = ("key", "ttl", "job", "delayed-job", "failing-job", "run", "message", "reminder")
 RETRY = quorate.Retry(10, delay=0.3, delay_max=1)
@@ -113,7 +115,7 @@ async def load(cluster, kind):
         with suppress(quorate.QuorateError):
             await submit(cluster, kind, item, number)
             record("acknowledged", item)
-        await asyncio.sleep(INTERVAL_S)
+        await asyncio.sleep(INTERVAL_S * random.uniform(0.7, 1.3))  # spreads the kinds over time
 
 
 async def consume(host):

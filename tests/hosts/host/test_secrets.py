@@ -22,6 +22,7 @@ TOKEN = "the-token-of-this-admin-api"
 def live_reprs() -> list[str]:
     """The repr of every live quorate object."""
     gc.unfreeze()  # a host hides what is older than itself from the collector
+    gc.collect()  # the stopped clusters of earlier tests
     ours = [one for one in gc.get_objects() if str(type(one).__module__).startswith("quorate.")]
     return [repr(one) for one in ours]
 
