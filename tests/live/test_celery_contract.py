@@ -15,7 +15,7 @@ from kombu.common import Broadcast
 
 import quorate.celery
 import quorate.sync
-from quorate.core.machine.jobs.job_rows import DECLINES_MAX
+from quorate.core.machine.jobs import job_rows
 from quorate.hosts.adapters.celery.consumers import finish_early
 from quorate.hosts.client.key_watch import KeyWatch
 from quorate.hosts.client.subscriptions import RemoteStream
@@ -156,9 +156,10 @@ def test_a_publish_is_refused_only_if_no_queue_has_the_task(app, host, names, mo
     assert host.queue(f"{app.main}.open").describe()["depth"] == ("open" in names)
 
 
-def test_a_clean_close_leaves_no_mark_on_a_task(app, host):
+def test_a_clean_close_leaves_no_mark_on_a_task(app, host, monkeypatch):
+    monkeypatch.setattr(job_rows, "DECLINES_MAX", 5)
     app.send_task("task")
-    for _ in range(DECLINES_MAX + 1):
+    for _ in range(job_rows.DECLINES_MAX + 1):
         with (
             app.connection() as connection,
             connection.Consumer(kombu.Queue("celery"), on_message=lambda _: None),

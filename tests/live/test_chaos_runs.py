@@ -36,6 +36,8 @@ PAIRS = [
     ("messages", "kill"),
 ]
 SECONDS = 10.0
+RATES = {"register": 8, "sessions": 1, "crdts": 8, "agents": 5}
+"""Half the default rates, which `make soak-matrix` uses."""
 OPERATIONS_MIN = 500
 """Of a whole run. How many a second they are says how busy the machine is."""
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
@@ -46,9 +48,8 @@ def test_the_checks_pass_under_faults(
     workload: str, nemesis: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verdicts, "OPERATIONS_PER_S_MIN", 1.0)
-    result = asyncio.run(
-        chaos.run(workload=workload, nemesis=nemesis, seconds=SECONDS, seed=7, folder=tmp_path)
-    )
+    options = {"seconds": SECONDS, "rate": RATES.get(workload), "seed": 7, "folder": tmp_path}
+    result = asyncio.run(chaos.run(workload=workload, nemesis=nemesis, **options))
     assert result.verdict == "held", result.text()
     assert result.operations >= OPERATIONS_MIN
     assert result.faults >= 1
