@@ -30,7 +30,7 @@ ROUNDS = 20 if SOAK else 1
 RATE = 700 if SOAK else 240
 """Writes per second and host: enough to have writes on their way at every kill, few enough to count
 them all."""
-ACKED_MIN = 1000
+OPERATIONS_MIN = 1000
 
 
 def seed_of(round_number: int) -> int:
@@ -79,7 +79,7 @@ async def round_of_kills(folder: Path, rng: random.Random, seed: int) -> int:
     async with FailoverScenario(folder) as arena:
         await arena.start_load(48, RATE / 48)
         kills = 0
-        while kills < KILLS_PER_ROUND or arena.ledger.acked_count <= ACKED_MIN:
+        while kills < KILLS_PER_ROUND or arena.ledger.acked_count <= OPERATIONS_MIN:
             await asyncio.sleep(rng.uniform(0.1, 0.8))
             victims = choose(arena, rng)
             for victim in victims:
@@ -96,7 +96,7 @@ async def round_of_kills(folder: Path, rng: random.Random, seed: int) -> int:
                 f"{victims} to be back after {kills} kills (seed {seed})",
             )
         verdicts = await arena.verify()
-        assert arena.ledger.acked_count > ACKED_MIN, "too little was written to prove anything"
+        assert arena.ledger.acked_count > OPERATIONS_MIN, "too little was written to prove anything"
         for verdict in verdicts:
             assert verdict.held, f"seed {seed}: {verdict}"
             assert verdict.checked >= arena.ledger.acked_count
