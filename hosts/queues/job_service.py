@@ -71,9 +71,12 @@ QUICK_MEMORY_MS: Final = 400
 QUICK_JOBS_MIN: Final = 32
 """Fewer quick jobs are not a stream, however small the next batch is."""
 LARGE_BATCH_JOBS: Final = 16
-"""So many concurrent puts usually come from callers in a loop, whom sharing splits for good."""
+"""So many concurrent puts usually come from callers in a loop, whom sharing splits."""
 LARGE_BATCH_MEMORY_MS: Final = 5000
 """Replaces `QUICK_MEMORY_MS` for a large batch."""
+SPLIT_QUEUES_MAX: Final = 1000
+REGROUP_MAX_S: Final = 0.2
+"""The longest that results are held back. The stream must still be remembered afterwards."""
 BatchKey = tuple[str, int]
 """A queue and a timeout in steps, so that calls with different timeouts fill parallel batches."""
 PLAIN: Final = PutOptions("normal", 0, None)
@@ -98,6 +101,9 @@ class Jobs:
         """Whether the waiting callers have been told that the job commands are in use."""
         self._puts = Batcher(group.own_loop, self._put_batch, BATCH)
         self._reports = Batcher(group.own_loop, self._report_batch, BATCH)
+        self._split_queues: set[str] = set()
+        """The queues whose last batch of puts from this host was shared."""
+        self._regrouping: dict[str, asyncio.Event] = {}
         self._gathered: dict[str, Any] | None = None
         self._logged_takes = RepeatFilter()
         self.turn = self._waits.turn
@@ -234,8 +240,24 @@ class Jobs:
         # their results at different times, so all their later batches are smaller.
         queue = key[0]
         fills = len(puts) > 1 and self._has_quick_stream(queue, len(puts))
+        if fills and queue in self._split_queues:
+            self._regroup(queue)
+        elif len(puts) > 1 and not fills:
+            if len(self._split_queues) >= SPLIT_QUEUES_MAX:
+                self._split_queues.pop()
+            self._split_queues.add(queue)
         outcomes = await self._send_puts(left_s, queue, puts, fills=fills)
         return map(outcomes.get, range(len(puts)))
+
+    def _regroup(self, queue: str) -> None:
+        """Hold back results once, so that callers whom sharing has split put together again."""
+        self._split_queues.remove(queue)
+        if queue in self._regrouping:
+            return
+        self._regrouping[queue] = asyncio.Event()
+        # Eight commit latencies let every caller finish its round.
+        hold_s = min(2 * self._group.submitter.proposer.silence_s, REGROUP_MAX_S)
+        asyncio.get_running_loop().call_later(hold_s, lambda: self._regrouping.pop(queue).set())
 
     def _has_quick_stream(self, queue: str, puts: int) -> bool:
         """Return whether the queue has just finished enough quick jobs to predict these puts."""
@@ -450,7 +472,10 @@ class Jobs:
             stored = self._find(queue, id_)
         if stored is None:
             raise _not_found(queue, id_)
-        return self._view(queue, id_, *stored)
+        view = self._view(queue, id_, *stored)
+        if queue in self._regrouping:
+            await self._regrouping[queue].wait()
+        return view
 
     async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> None:
         """Requeue a failed job. Raises `NotFound`, `Refused`."""

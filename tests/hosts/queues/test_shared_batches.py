@@ -152,15 +152,15 @@ def test_a_put_that_fills_too_readily_is_caught(name, value, case, monkeypatch):
         run_test(test_slow_jobs_reach_four_idle_processes, case=case)
 
 
-def commands_per_round(callers, idle_s):
+def commands_per_round(callers, idle_s, rounds=2):
     """Return the cost of callers in a loop that continues a stream after a pause."""
     with metered_cluster(3, [Subject]) as cluster:
         start_workers(cluster, callers // 3)
         perform(cluster, "job", callers, 3)
         cluster.advance(idle_s)
         before = cluster.commands()
-        perform(cluster, "job", callers, 2)
-        return (cluster.commands() - before) / 2
+        perform(cluster, "job", callers, rounds)
+        return (cluster.commands() - before) / rounds
 
 
 @with_and_without_bug
@@ -173,3 +173,11 @@ def test_a_stream_outlasts_a_pause(callers, idle_s, memory, is_injected, monkeyp
         monkeypatch.setattr(job_service, memory, 100)
     with fails_if(is_injected):
         assert commands_per_round(callers, idle_s) == 6  # each host puts once and reports once
+
+
+@with_and_without_bug
+def test_callers_put_together_again_after_a_long_pause(is_injected, monkeypatch):
+    if is_injected:
+        monkeypatch.setattr(job_service, "REGROUP_MAX_S", 0)
+    with fails_if(is_injected):
+        assert commands_per_round(48, 6, rounds=16) < 7
