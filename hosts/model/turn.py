@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from enum import Enum
+from typing import Any, Final, Protocol
 
 from quorate.core.background_calls import OutputGate
 from quorate.core.errors import QuorateError
@@ -26,6 +27,38 @@ class Writes(Protocol):
 
     def commit(self, until: float, marks: list[Mark], /) -> Awaitable[object]: ...
     def rollback(self) -> None: ...
+
+
+class Phase(Enum):
+    """How far a turn has come."""
+
+    __hash__ = object.__hash__  # the default is written in Python
+
+    PREPARING = "preparing"
+    """No method or hook has started. The host's own work stays in this phase."""
+    RUNNING = "running"
+    """The method or hook has started, and has not returned."""
+    RETURNED = "returned"
+    COMMITTING = "committing"
+    """Its commit is in flight, so an interruption leaves the outcome unknown."""
+    COMMITTED = "committed"
+    HELD = "held"
+    """It is closed, and its outcome waits for a shared commit."""
+    ENDED = "ended"
+
+
+# Reading a member from its class is slow before Python 3.12, and every turn reads several.
+PREPARING, RUNNING, RETURNED, COMMITTING, COMMITTED, HELD, ENDED = Phase
+
+NEXT_PHASES: Final[dict[Phase, tuple[Phase, ...]]] = {
+    PREPARING: (RUNNING, RETURNED, HELD, ENDED),
+    RUNNING: (RETURNED, HELD, ENDED),
+    RETURNED: (COMMITTING, HELD, ENDED),
+    COMMITTING: (COMMITTED, ENDED),
+    COMMITTED: (ENDED,),
+    HELD: (ENDED,),
+    ENDED: (),
+}
 
 
 @dataclass(eq=False, repr=False, slots=True)
@@ -45,11 +78,9 @@ class Turn:
     marks: list[Mark] = field(default_factory=list)
     on_closed: list[Callable[[], object]] = field(default_factory=list)
     """Called when the turn is over, however it ended."""
-    closed: bool = False
-    in_user_code: bool = False
-    """The method or hook has started and has not returned."""
-    committing: bool = False
-    """Whether its commit is in flight, so that an interruption leaves the outcome unknown."""
+    phase: Phase = PREPARING
+    closed_in: Phase | None = None
+    """The phase in which it was closed, which tells what a failure has interrupted."""
     stopped: QuorateError | None = None
     """Why it is being stopped from outside. Its changes are then discarded."""
     until: float = 0.0
@@ -59,9 +90,29 @@ class Turn:
     waits_for: dict[str, int] = field(default_factory=dict)
     """Agent -> the number of replies that this turn awaits from it."""
 
-    def close(self) -> None:
-        """Close the turn and run its `on_closed` callbacks."""
-        self.closed = True
+    @property
+    def closed(self) -> bool:
+        return self.closed_in is not None
+
+    @property
+    def can_write(self) -> bool:
+        """Whether something can still be added to its commit."""
+        return not self.shared and self.phase in (PREPARING, RUNNING, RETURNED)
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether a commit that is in flight or pending decides its outcome."""
+        return self.phase in (COMMITTING, HELD)
+
+    def advance(self, phase: Phase) -> None:
+        """Enter the next phase. All changes of the phase go through this method."""
+        assert phase in NEXT_PHASES[self.phase], (self.phase, phase)
+        self.phase = phase
+
+    def close(self, phase: Phase = ENDED) -> None:
+        """Close the turn and run its `on_closed` callbacks. `phase` is `ENDED` or `HELD`."""
+        self.closed_in = self.phase
+        self.advance(phase)
         if self.on_closed:
             callbacks, self.on_closed = self.on_closed, []
             for callback in callbacks:

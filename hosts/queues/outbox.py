@@ -45,7 +45,7 @@ def committing_turn(delivery: str | None) -> Turn | None:
     if delivery != "exactly_once":
         raise UsageError(f'delivery={delivery!r:.60}: use "exactly_once", or omit it')
     turn = current_turn.get()
-    if turn is None or turn.closed or turn.shared or turn.committing:
+    if turn is None or not turn.can_write:
         return None
     holder: Any = turn.activation
     if holder.anonymous:

@@ -245,7 +245,7 @@ class Publisher:
     def _open_turn(self) -> Turn | None:
         """Return the caller's turn if it is in this cluster and can still take messages."""
         turn = current_turn.get()
-        if turn is None or turn.closed or turn.shared or turn.committing:
+        if turn is None or not turn.can_write:
             return None
         holder: Any = turn.activation
         theirs: Publisher = holder.host.services.topics.publisher

@@ -55,7 +55,16 @@ from quorate.hosts.model.lifecycle import LifecycleEvent, Status, next_status
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.model.turn import (
+    COMMITTED,
+    COMMITTING,
+    ENDED,
+    HELD,
+    RETURNED,
+    RUNNING,
+    Turn,
+    current_turn,
+)
 from quorate.hosts.user_code.failures import as_agent_error, text_of
 
 if TYPE_CHECKING:
@@ -459,7 +468,7 @@ class Activation:
         async def run(agent: AgentHooks) -> None:
             assert self.turn is not None
             turns.append(self.turn)
-            self.turn.in_user_code = True
+            self.turn.advance(RUNNING)
             await work(agent)
 
         message = Message("call", label)
@@ -532,7 +541,7 @@ class Activation:
                 task.uncancel()
             label_error(turn, value)
             self._roll_back(turn)
-        turn.close()
+        turn.close(ENDED if self.pending is None else HELD)
         self.turn = self.pending and turn
         running.pop(self, None)
         current_turn.set(None)
@@ -577,7 +586,7 @@ class Activation:
             self._end(message, False, label_error(turn, self._cut_short(turn)))
         else:
             failure = as_agent_error(error)
-            if turn.committing:
+            if turn.closed_in is COMMITTING:
                 failure = OutcomeUnknown(f"agent {self.name!r} was interrupted during the commit")
             self._end(message, False, failure)
             if self._pump is not None and self.brought_up.done():
@@ -642,7 +651,8 @@ class Activation:
             args, kwargs = message.args, message.kwargs
             if method.signature is not None:
                 args, kwargs = method.signature.read(args, kwargs)
-            turn.in_user_code = method.durable is None
+            if method.durable is None:  # a durable method only starts its run in this turn
+                turn.advance(RUNNING)
             value = method.function(self.agent, *args, **kwargs)
             if method.waits:
                 value = await value
@@ -652,7 +662,7 @@ class Activation:
                 self._flood.on_returned(method.name, self.host.now() - turn.started_at)
         if turn.stopped is not None:  # the method ignored the cancellation
             raise turn.stopped
-        turn.in_user_code = False
+        turn.advance(RETURNED)
         # A remote result is encoded for the reply, but that is too late to roll the turn back.
         is_checked = message.origin is None or turn.buffer is not None
         if is_checked and message.kind == "ask" and not is_simple(value):
@@ -710,10 +720,10 @@ class Activation:
             )
         until = await self._wait_for_ownership(turn)
         buffer = self.state.begin(turn)
-        turn.committing = True
+        turn.advance(COMMITTING)
         began = self.host.now()
         await buffer.commit(until if until < latest else latest, turn.marks)
-        turn.committing = False
+        turn.advance(COMMITTED)
         self.commits += 1
         self.commits_s = (*self.commits_s[1:], self.host.now() - began)
 
@@ -787,7 +797,7 @@ class Activation:
         """Return the error for the caller of a turn that was ended from outside."""
         if turn.stopped is not None:
             return turn.stopped
-        if turn.committing:
+        if COMMITTING in (turn.phase, turn.closed_in):
             return OutcomeUnknown(
                 f"agent {self.name!r} left this host while the turn was being committed"
             )
@@ -799,7 +809,9 @@ class Activation:
         if self.turn is not turn or self._pump is None or turn.closed:
             return
         text = f"agent {self.name!r}, {turn.message.method}: {why}"
-        turn.stopped = OutcomeUnknown(text) if turn.committing else Timeout(f"{text}; rolled back")
+        turn.stopped = (
+            OutcomeUnknown(text) if turn.is_committing else Timeout(f"{text}; rolled back")
+        )
         self._pump.cancel()
 
     def cancel(self, message: Message, why: str) -> None:
@@ -817,7 +829,7 @@ class Activation:
     def _stop(self, turn: Turn, error: QuorateError) -> None:
         """End the turn and roll it back, unless it is being committed; its caller gets `error`."""
         task = self.shared_turns.get(turn, self._pump)
-        if task is not None and not turn.committing and turn.stopped is None:
+        if task is not None and not turn.is_committing and turn.stopped is None:
             turn.stopped = error
             task.cancel()
 
@@ -911,7 +923,7 @@ class Activation:
         if self._pump is not None and self._pump is not asyncio.current_task():
             self._pump.cancel()
             turn = self.turn
-            if turn is not None and turn.committing and turn.message.kind == "ask":
+            if turn is not None and turn.is_committing and turn.message.kind == "ask":
                 # Before the task has ended, a deadline would find no turn and deny the commit.
                 self._end(turn.message, False, label_error(turn, self._cut_short(turn)))
         waiting: list[Message] = []

@@ -14,7 +14,7 @@ from quorate.core.errors import (
 )
 from quorate.core.overload_errors import NOT_STARTED, RAISED_IN
 from quorate.hosts.agents.state.reads import out_of_reach
-from quorate.hosts.model.turn import Turn
+from quorate.hosts.model.turn import RUNNING, Turn
 
 GUARANTEED: Final = "guaranteed"
 """Marks a guaranteed tell, or a run's `exactly_once` ask. Earlier releases ignore this option."""
@@ -26,14 +26,15 @@ _COUNTS: Final = "_quorate_counts"
 
 def counts(turn: Turn, error: BaseException) -> bool:
     """Return whether user code caused the failure of a turn, and not the cluster."""
+    in_user_code = RUNNING in (turn.phase, turn.closed_in)
     if turn.stopped is not None:
-        return turn.in_user_code and bool(turn.interrupted_at)  # it exceeded its time limit
+        return in_user_code and bool(turn.interrupted_at)  # it exceeded its time limit
     activation: Any = turn.activation
     if not activation.holds or activation.host.is_stopping:
         return False
     if isinstance(error, Unavailable) and out_of_reach.get(error) == activation.name:
         return False
-    return turn.in_user_code or isinstance(error, UsageError | AgentError)
+    return in_user_code or isinstance(error, UsageError | AgentError)
 
 
 def label_error(turn: Turn, error: object) -> object:

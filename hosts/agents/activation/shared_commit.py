@@ -17,7 +17,7 @@ from quorate.hosts.agents.activation.mailbox import MailboxHost
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.message import Message
-from quorate.hosts.model.turn import Turn
+from quorate.hosts.model.turn import ENDED, HELD, RETURNED, Turn
 from quorate.hosts.user_code.failures import as_agent_error
 
 COMMIT_DELAY_MAX_S: Final = 0.005
@@ -69,6 +69,7 @@ class SharedCommit(OutputGate):
         self._activation = activation
         self.turn = Turn(activation, first.message, first.started_at, shared=False)
         """Stands for all the turns in the commit."""
+        self.turn.advance(RETURNED)
         self.buffer = activation.state.begin(self.turn)
         self.outcomes: dict[Turn, tuple[bool, object]] = {}
         self.request_ids: set[str | None] = set()
@@ -80,7 +81,8 @@ class SharedCommit(OutputGate):
 
     def hold(self, turn: Turn, ok: bool, value: Any) -> None:
         """Keep the outcome of a turn until the commit has ended."""
-        turn.committing, turn.held_by = True, self
+        assert turn.phase is HELD
+        turn.held_by = self
         # Later turns could change a remote error; a result has been copied already. `Malformed`
         # must keep its class for `_end`.
         is_remote_ask = turn.message.origin and turn.message.kind == "ask"
@@ -128,6 +130,7 @@ class SharedCommit(OutputGate):
         for release in self.on_ended:
             release()
         for turn, (ok, value) in self.outcomes.items():
+            turn.advance(ENDED)
             buffer: Any = turn.buffer
             if error is not None:
                 has_writes = ok and (buffer.puts or buffer.strong or buffer.rows)

@@ -21,7 +21,7 @@ from quorate.core.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.model.blocking import THREADS, PoolOptions
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.turn import RUNNING, current_turn
 from quorate.hosts.user_code.failures import as_agent_error
 
 CONCURRENCY: Final = 8
@@ -48,7 +48,7 @@ class _Job:
         """(whether it returned, what it returned or raised)."""
         self.running, self.began = False, now
         turn = current_turn.get()
-        is_awaited = turn is not None and turn.in_user_code and not turn.closed
+        is_awaited = turn is not None and turn.phase is RUNNING
         self.ticket = (
             ticket_of(turn.message) if turn and is_awaited else Ticket(None, now, math.inf)
         )

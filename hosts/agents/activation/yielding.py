@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol
 
 from quorate.core.admission import Admission, LineStatistics
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
-from quorate.hosts.model.turn import Turn
+from quorate.hosts.model.turn import RUNNING, Turn
 
 ROUND_S: Final = 0.02
 """How long turns may run back to back. A single turn may take longer."""
@@ -135,7 +135,7 @@ class TurnGate:
         """
 
         async def before_resume(step_s: float) -> None:
-            if turn.in_user_code:
+            if turn.phase is RUNNING:
                 # The turn was charged when it started, so only an unusually long turn pays in full
                 # for each step. The nominal charge lets shorter turns go first.
                 nominal_s = min(agent.cpu_s, self._mean_cpu_s) / 10

@@ -468,7 +468,7 @@ class GuaranteedSender:
 
 def _commits(turn: Turn | None) -> bool:
     """Whether something can be added to the turn's commit."""
-    if turn is None or turn.closed or turn.shared or turn.committing:
+    if turn is None or not turn.can_write:
         return False
     holder: Any = turn.activation
     return not holder.anonymous

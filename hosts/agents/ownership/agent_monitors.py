@@ -16,7 +16,7 @@ from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.model.durable_message import RETRY, DurableMessage
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.turn import RUNNING, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentDown, AgentRecord
@@ -59,7 +59,7 @@ class DownNotices(Deliveries):
         turn.marks.append(["down", row.seq])
         args, holder = (row.target, self.explain(row.reason)), turn.activation
         if not delivery.why_dead:
-            turn.in_user_code = True
+            turn.advance(RUNNING)
             await agent.on_down(*args)
             return
         call = "on_down", encode_call(args, {}, "on_down")

@@ -87,7 +87,7 @@ class Deliveries:
     async def _run(self, delivery: Delivery, agent: AgentHooks) -> None:
         """Do the work and mark it as done, or make it a dead letter if `delivery.why_dead` is set.
 
-        Set `in_user_code` of the turn before calling user code.
+        Advance the turn to `RUNNING` before calling user code.
         """
         raise NotImplementedError
 
@@ -197,7 +197,7 @@ class Deliveries:
         except QuorateError:
             return True  # it does not wait for the cluster either
         turn = activation.turn
-        return bool(activation.throttle_s) if turn is None else not turn.committing
+        return bool(activation.throttle_s) if turn is None else not turn.is_committing
 
     def _load(self, name: str) -> None:
         """Load an agent's stored work if the agent is on this host."""

@@ -40,7 +40,7 @@ from quorate.hosts.model.durable_message import (
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.log_context import working
 from quorate.hosts.model.message import Sender
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.model.turn import RUNNING, Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord, KvRecord
@@ -338,7 +338,7 @@ async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: Durable
         args, kwargs = method.signature.read(args, kwargs)
     if method.durable is None:
         turn.message.timing = method.timing
-        turn.in_user_code = True
+        turn.advance(RUNNING)
         if method.timeout_s is not None:
             turn.until = turn.started_at + method.timeout_s
     with working(activation, method.name, message.carried, fitting_id(key)):
@@ -356,5 +356,5 @@ async def _call_hook(
         fired = Fired(args[0], more["due_ms"] / 1000, more["missed"], failures)
         await fire(turn, agent, fired, args[1], message.carried)
     else:
-        turn.in_user_code = True
+        turn.advance(RUNNING)
         await agent.on_down(*args)

@@ -40,7 +40,7 @@ def open_turn(activation: Activation, what: str) -> Turn:
         raise UsageError(
             f"agent {name!r}: {what} changes state, so a @shared method cannot call it"
         )
-    if turn.committing:
+    if turn.is_committing:
         raise UsageError(f"agent {name!r}: {what} was called while the turn was being committed")
     if activation.anonymous:
         raise UsageError(

@@ -27,7 +27,7 @@ from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.durable_message import DurableMessage
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.turn import Mark, Turn, current_turn
+from quorate.hosts.model.turn import RUNNING, Mark, Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -213,7 +213,7 @@ async def fire(turn: Turn, agent: AgentHooks, fired: Fired, data: Any, brought: 
     token = current_firing.set(fired)
     try:
         with working(holder, "on_reminder", brought, id_):
-            turn.in_user_code = True
+            turn.advance(RUNNING)
             await agent.on_reminder(fired.id, data)
     finally:
         current_firing.reset(token)
