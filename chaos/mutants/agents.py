@@ -39,6 +39,7 @@ from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timer, Timers
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.context import AgentContext
+from quorate.hosts.model.lifecycle import NO_MOVE
 from quorate.hosts.model.message import Message
 
 OVERTAKEN_OF = 7
@@ -265,8 +266,8 @@ class ResumingSource(MigrationSource):
     async def _bind(self, record: AgentRecord, row: HostRow, until: float) -> AgentRecord:
         activation = self.parts.activations.live.get(record.name)
         if activation is not None:
-            activation.take_back()
-            activation.resume()
+            activation.move = NO_MOVE
+            activation.nudge()
         return await super()._bind(record, row, until)
 
 

@@ -1,4 +1,4 @@
-"""The state machine of an agent's status on one host.
+"""The state machines of an agent's status on one host, and of its move to another.
 
 Every status change goes through `next_status`. A transition that is not in `TABLE` is a bug.
 
@@ -86,3 +86,26 @@ def next_status(status: Status, happening: LifecycleEvent) -> Status:
             f"invalid transition of an agent: event {happening.value!r} in status {status.value!r}"
         )
     return found
+
+
+class MovePhase(Enum):
+    """How far the move of an activation has come."""
+
+    NONE = "none"
+    PAUSING = "pausing"
+    """No turn starts, but some may still run."""
+    PAUSED = "paused"
+    """No turn runs, and the status is `MIGRATING`."""
+    BINDING = "binding"
+    """The new binding has been proposed. The target host may learn of it before this one does."""
+
+
+NO_MOVE, PAUSING, PAUSED, BINDING = MovePhase
+
+NEXT_MOVE_PHASES: Final[dict[MovePhase, tuple[MovePhase, ...]]] = {
+    NO_MOVE: (NO_MOVE, PAUSING),
+    PAUSING: (NO_MOVE, PAUSING, PAUSED),
+    PAUSED: (NO_MOVE, BINDING),
+    BINDING: (NO_MOVE,),
+}
+"""A move that succeeds ends the activation. One that is abandoned returns to `NO_MOVE`."""

@@ -51,7 +51,16 @@ from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.fence import Fence
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.lifecycle import LifecycleEvent, Status, next_status
+from quorate.hosts.model.lifecycle import (
+    BINDING,
+    NEXT_MOVE_PHASES,
+    NO_MOVE,
+    PAUSED,
+    LifecycleEvent,
+    MovePhase,
+    Status,
+    next_status,
+)
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
@@ -139,7 +148,9 @@ class Activation:
     """Whether the agent is unnamed, and so needs no lease."""
     restored: Any = None
     """(value for `on_restore`, contents of `state.local`) until the first turn, or None."""
-    paused: bool = False
+    move: MovePhase = NO_MOVE
+    on_progress: Callable[[Message | None], None] | None = None
+    """Set while a move waits. It gets each message that arrives, and None when a turn has ended."""
     throttle_s: float = 0.0
     """The minimum pause between turns. It is above 0 while the agent is throttled."""
     start_counts: bool = False
@@ -164,7 +175,7 @@ class Activation:
     _flood: FloodDetector | None = None
     meter: CpuMeter | None = None
     """Measures the event loop time that its turns use, when that is needed."""
-    _move_decided: asyncio.Event | None = None
+    _move_decided: asyncio.Future[None] | None = None
     at_gate: int = 0
     """How many of its tasks wait at the gate. They pass in order."""
     finish_tag: float = 0.0
@@ -173,8 +184,6 @@ class Activation:
     """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
     _pump: asyncio.Task[None] | None = None
     _wake: asyncio.Future[None] | None = None
-    _still: asyncio.Future[None] | None = None
-    _arrivals: list[Message] | None = None
     _stop_reason: str | None = None
 
     name: str = field(init=False)
@@ -188,7 +197,6 @@ class Activation:
     last_active: float = field(init=False)
     state: AgentState = field(init=False)
     """Set during activation."""
-    _may_act: Callable[[], bool] = field(init=False)
     _gate: TurnGate = field(init=False)
 
     def __post_init__(self) -> None:
@@ -201,7 +209,6 @@ class Activation:
         self.mailbox = Mailbox(self)
         self.brought_up = self.host.context.loop.create_future()
         self.last_active = self.host.now()
-        self._may_act = self.host.may_act
         self._gate = self.host.gate
 
     # --- queries ----------------------------------------------------------------------------------
@@ -213,19 +220,36 @@ class Activation:
     @property
     def holds(self) -> bool:
         """Whether this activation may assume that it is the agent's current one."""
-        return self.status not in OVER and (self.degraded or self.anonymous or self._may_act())
+        if self.status in OVER:
+            return False
+        return self.degraded or self.anonymous or (self.move is not BINDING and self.host.may_act())
 
     @property
     def is_fenced(self) -> bool:
         """Whether the activation may neither act nor wait for the confirmation of the lease."""
         if self.status is Status.PASSIVE:  # it would not learn of a stop or a move while it waits
             return not self.holds
-        return not self.alive or self._move_decided is not None
+        return not self.alive or self.move is BINDING
 
     @property
     def alive(self) -> bool:
-        """Whether this activation has not yet ended."""
+        """Whether the agent has neither stopped nor left. Passivation does not change that."""
         return self.status not in OVER
+
+    @property
+    def paused(self) -> bool:
+        """Whether a move keeps it from starting turns."""
+        return self.move is not NO_MOVE
+
+    @property
+    def collects(self) -> bool:
+        """Whether the agent is being handed over, and accepts messages only to forward them."""
+        return self.move is BINDING and self.alive and self.host.may_act()
+
+    @property
+    def has_turns(self) -> bool:
+        """Whether any turn has started and has not been answered."""
+        return self.turn is not None or bool(self.shared_turns)
 
     @property
     def caller(self) -> Sender | None:
@@ -244,13 +268,28 @@ class Activation:
     @property
     def idle(self) -> bool:
         """Whether no turn is running and the mailbox is empty."""
-        return self.turn is None and not self.mailbox.queue and not self.shared_turns
+        return not self.has_turns and not self.mailbox.queue
 
     def become(self, happening: LifecycleEvent) -> None:
         """Change the status. All status changes go through this method."""
         self.status = next_status(self.status, happening)
         if not self.alive:
-            self.take_back()  # wakes `wait_holds`
+            resolve(self._move_decided)
+
+    def advance_move(self, phase: MovePhase) -> None:
+        """Change the phase of the move. All such changes go through this method."""
+        assert phase in NEXT_MOVE_PHASES[self.move], (self.move, phase)
+        self.move = phase
+        if phase is PAUSED:
+            assert not self.has_turns
+            self.become(LifecycleEvent.LEAVES)
+        elif phase is BINDING:
+            self._move_decided = self.host.context.loop.create_future()
+        elif phase is NO_MOVE:
+            if self.status is Status.MIGRATING:
+                self.become(LifecycleEvent.STAYS)
+            resolve(self._move_decided)
+            self.nudge()
 
     def take(self, record: AgentRecord) -> None:
         """Adopt a changed binding that still names this host and the same lease."""
@@ -271,9 +310,8 @@ class Activation:
             return
         if not self.mailbox.put(message):
             return
-        if self._arrivals is not None:
-            self._arrivals.append(message)
-            resolve(self._still)
+        if self.on_progress is not None:
+            self.on_progress(message)
         resolve(self._wake)
 
     def _reenter(self, message: Message) -> bool:
@@ -369,7 +407,8 @@ class Activation:
         retrieve_error(pump)  # already reported to the caller
         if self._pump is not pump or self.status in OVER:
             return
-        resolve(self._still)
+        if self.on_progress is not None:
+            self.on_progress(None)
         if self._stop_reason is not None:
             self.host.on_stops_itself(self, self._stop_reason)
         else:
@@ -380,7 +419,7 @@ class Activation:
         host, now, gate, mailbox = self.host, self.host.now, self._gate, self.mailbox
         entered, batch_s = False, 0.0
         while self.status not in OVER:  # a turn may have swallowed the cancellation
-            if not mailbox.queue or self.paused or not self.holds:
+            if not mailbox.queue or self.move is not NO_MOVE or not self.holds:
                 mailbox.on_idle()
                 self._wake = host.context.loop.create_future()
                 await self._wake
@@ -486,8 +525,9 @@ class Activation:
         host = self.host
         while not self.holds:
             until = host.now() + WAIT_S
-            if self._move_decided is not None and self.alive:
-                await self._move_decided.wait()
+            if self.move is BINDING and self.alive:
+                assert self._move_decided is not None
+                await asyncio.wait([self._move_decided])
             elif not await host.wait_valid(until, lambda: self.alive) and host.now() < until:
                 raise Fenced(f"agent {self.name!r} left this host")
 
@@ -562,8 +602,8 @@ class Activation:
         if message.timing is not None:
             message.timing.add(self.last_active - message.came_at, ok)
         self._end(message, ok, value)
-        if self._still is not None:
-            resolve(self._still)
+        if self.on_progress is not None:
+            self.on_progress(None)
 
     def on_commit_ended(self, error: QuorateError | None) -> None:
         """Forget the shared commit. If it failed, stop the turn that may have read its writes."""
@@ -778,8 +818,8 @@ class Activation:
                 message.timing.add(at - message.came_at, ok)
             if at > gate.round_ends_at and gate.is_probing:
                 gate.closed = True
-            if self._still is not None:
-                resolve(self._still)
+            if self.on_progress is not None:
+                self.on_progress(None)
 
     def _end(self, message: Message, ok: bool, value: object) -> None:
         if self.degraded:
@@ -867,51 +907,7 @@ class Activation:
         """Make the agent stop itself when the current turn has ended."""
         self._stop_reason = reason
 
-    # --- pausing and shutdown ---------------------------------------------------------------------
-
-    async def quiesce(self, timeout_s: float, arrivals: list[Message]) -> bool:
-        """Stop starting turns until `resume`, and return whether no turn runs.
-
-        While turns run, first wait until one ends, a message arrives or `timeout_s` has passed.
-        Messages that arrive meanwhile are also appended to `arrivals`.
-        """
-        self.paused = True
-        if self.turn is None and not self.shared_turns:
-            return True
-        loop = self.host.context.loop
-        self._still, self._arrivals = loop.create_future(), arrivals
-        timer = loop.call_later(timeout_s, resolve, self._still)
-        try:
-            await self._still
-        finally:
-            timer.cancel()
-            self._still = self._arrivals = None
-        return self.turn is None and not self.shared_turns
-
-    def give_away(self) -> None:
-        """Make `holds` false regardless of the lease, because a new binding has been proposed.
-
-        The target host may learn of that binding before this host does.
-        """
-        self._may_act = _never
-        self._move_decided = self._move_decided or asyncio.Event()
-
-    def take_back(self) -> None:
-        """Undo `give_away`, once the new binding has certainly failed or the lease is lost."""
-        self._may_act = self.host.may_act
-        if self._move_decided is not None:
-            self._move_decided.set()
-            self._move_decided = None
-
-    @property
-    def collects(self) -> bool:
-        """Whether the agent is being handed over, and accepts messages only to forward them."""
-        return self._may_act is _never and self.alive and self.host.may_act()
-
-    def resume(self) -> None:
-        """Resume handling messages."""
-        self.paused = False
-        self.nudge()
+    # --- shutdown ---------------------------------------------------------------------------------
 
     def drop(self, happening: LifecycleEvent | None) -> list[Message]:
         """End the activation immediately, without hooks. Returns the messages not yet started."""
@@ -979,7 +975,3 @@ def is_ordinary_call(activation: Activation, message: Message) -> bool:
     pending = activation.pending
     is_repeat = pending is not None and options.get("request_id", "") in pending.request_ids
     return not (is_repeat or STREAM in options or RESENT in options or activation.degraded)
-
-
-def _never() -> bool:
-    return False

@@ -61,12 +61,13 @@ class MailboxOwner(ActivationProtocol, GatedAgent, Protocol):
 
     cls: AgentClass
     anonymous: bool
-    paused: bool
     turn: Turn | None
     last_active: float
 
     @property
     def host(self) -> MailboxHost: ...
+    @property
+    def paused(self) -> bool: ...
 
 
 class Mailbox:

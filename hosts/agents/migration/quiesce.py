@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import Fenced, LimitExceeded, Timeout
+from quorate.core.tasks import resolve
 from quorate.hosts.agents.activation.mailbox import deadline_of
-from quorate.hosts.model.lifecycle import LifecycleEvent, Status
+from quorate.hosts.model.lifecycle import NO_MOVE, PAUSED, PAUSING, Status
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -47,13 +48,11 @@ async def wait_streams(activation: Activation, until: float) -> None:
     try:
         while (streams := activation.streams()) and (left_s := until - now()) > 0:
             turn = streams[0]
-            if turn.shared:
-                activation.resume()
-            else:
-                activation.paused = True
+            activation.advance_move(NO_MOVE if turn.shared else PAUSING)
             await asyncio.wait([_ended(activation, turn)], timeout=left_s)
     except asyncio.CancelledError:
-        activation.resume()
+        if activation.move is PAUSING:  # another move may have gone further meanwhile
+            activation.advance_move(NO_MOVE)
         raise
 
 
@@ -75,7 +74,7 @@ async def stand_still(
     while not await _quiesce(activation, streams_until) and now() < streams_until:
         # The shared turns outlast what callers can wait, so serve the callers meanwhile.
         ended = [_ended(activation, turn) for turn in activation.shared_turns]
-        activation.resume()
+        activation.advance_move(NO_MOVE)
         await asyncio.wait(ended, timeout=streams_until - now())
     # A last short pause lets the quick shared turns finish.
     if not await _quiesce(activation, now() + (until - now()) / 8) and activation.long_turns():
@@ -86,10 +85,9 @@ async def stand_still(
     if not await _quiesce(activation, until, min_s=until - now()):
         what = "it has an open stream" if activation.streams() else "a turn ran too long"
         raise Timeout(f"agent {activation.name!r}: {what}, and it was not moved")
-    if activation.status is Status.ACTIVE:
-        activation.become(LifecycleEvent.LEAVES)
-    elif activation.status is not Status.MIGRATING:
+    if activation.status is not Status.ACTIVE:
         raise Fenced(f"agent {activation.name!r} is {activation.status.value}")
+    activation.advance_move(PAUSED)
 
 
 async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MIN_S) -> bool:
@@ -100,7 +98,13 @@ async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MI
     now = activation.host.now
     earliest, left_s = now() + min_s, min(min_s, until - now())
     arrivals, overdue_at = list(activation.queue), math.inf
-    while not await activation.quiesce(max(0.0, left_s), arrivals):
+    while True:
+        activation.advance_move(PAUSING)
+        if not activation.has_turns:
+            return True
+        await _wait_for_progress(activation, max(0.0, left_s), arrivals)
+        if not activation.has_turns:
+            continue
         overdue_at = min([overdue_at, *map(_overdue_at, arrivals)])
         arrivals.clear()
         if activation.turn is None and now() >= max(earliest, overdue_at):
@@ -108,7 +112,27 @@ async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MI
             overdue_at = min(map(_overdue_at, activation.queue), default=math.inf)
         if (left_s := min(until, max(earliest, _urgent_at(activation, overdue_at))) - now()) <= 0:
             return False
-    return True
+
+
+async def _wait_for_progress(
+    activation: Activation, timeout_s: float, arrivals: list[Message]
+) -> None:
+    """Wait until a turn ends or a message arrives. Such messages are appended to `arrivals`."""
+    loop = activation.host.context.loop
+    progressed = loop.create_future()
+
+    def on_progress(arrival: Message | None) -> None:
+        if arrival is not None:
+            arrivals.append(arrival)
+        resolve(progressed)
+
+    activation.on_progress = on_progress
+    timer = loop.call_later(timeout_s, resolve, progressed)
+    try:
+        await progressed
+    finally:
+        timer.cancel()
+        activation.on_progress = None
 
 
 def _overdue_at(message: Message) -> float:

@@ -46,7 +46,7 @@ from quorate.hosts.agents.migration.quiesce import (
 )
 from quorate.hosts.agents.migration.target import COVER, FORGET, PREPARE
 from quorate.hosts.model.classes import CHOICES
-from quorate.hosts.model.lifecycle import LifecycleEvent, Status
+from quorate.hosts.model.lifecycle import BINDING, NO_MOVE, LifecycleEvent, Status
 from quorate.hosts.model.start_spec import spec_of
 
 if TYPE_CHECKING:
@@ -255,8 +255,7 @@ class MigrationSource:
                 if not gate.delays(name, steps_until):
                     break
                 # A turn awaited a run, which has therefore started another step.
-                activation.become(LifecycleEvent.STAYS)
-                activation.resume()
+                activation.advance_move(NO_MOVE)
                 await gate.wait_finished(name, steps_until)
             self.on_step(name, "quiesced")
             checkpoint = await checkpoint_of(activation, how)
@@ -267,7 +266,7 @@ class MigrationSource:
             await self.runs.interrupt([name], f"its agent had to move to host {to!r}")
             self.on_step(name, "prepared")
             if activation is not None:
-                activation.give_away()
+                activation.advance_move(BINDING)
             is_binding = True
             bound = await self._bind(record, row, until)
         except BaseException as error:
@@ -360,10 +359,7 @@ class MigrationSource:
         self._counts["stayed"] += 1
         self._moving.pop(name, None)
         if activation is not None and self.parts.activations.live.get(name) is activation:
-            if activation.status is Status.MIGRATING:
-                activation.become(LifecycleEvent.STAYS)
-            activation.take_back()
-            activation.resume()
+            activation.advance_move(NO_MOVE)
         self.inbox.answer_flushes(name)
         self._spawn(self._tell_forget(to, name, record.life))
 

@@ -10,6 +10,7 @@ from quorate.core.errors import Fenced, NotCommitted
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.local_runs import LocalRuns
 from quorate.hosts.agents.runs.rows import OPEN_RUNS, open_key
+from quorate.hosts.model.lifecycle import BINDING, NO_MOVE, PAUSED, PAUSING
 from quorate.hosts.model.turn import current_turn
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, Scripted, stage, step
@@ -21,7 +22,8 @@ async def test_a_step_waits_until_a_move_is_decided(stays, monkeypatch):
 
     async def body(agent):
         await quorate.step("reserve", agent.reserve, 1, 0)
-        activations[0].give_away()
+        for phase in (PAUSING, PAUSED, BINDING):
+            activations[0].advance_move(phase)
         await step("ship")
 
     async def reserved(_):
@@ -36,7 +38,7 @@ async def test_a_step_waits_until_a_move_is_decided(stays, monkeypatch):
         await pause(1)
         assert not EFFECTS
         if stays:
-            activations[0].take_back()
+            activations[0].advance_move(NO_MOVE)
         else:
             await one.host.agents.stop("one")
         await pause(0.001)
