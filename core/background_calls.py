@@ -13,15 +13,13 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar, Token
-from copy import copy
 from functools import wraps
 from itertools import count
 from random import Random
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
 from quorate.core.errors import (
     Overloaded,
-    QuorateError,
     RemovedFromCluster,
     StartFailed,
     Stopped,
@@ -45,42 +43,12 @@ class BackgroundWork(NamedTuple):
     until: float
 
 
-class OutputGate:
-    """Holds back what a turn sends until the writes that it may have read are committed.
-
-    Messages also wait at one for the confirmation of the host's lease.
-    """
-
-    error: QuorateError | None = None
-    """Set if the commit has failed. What the gate held back must then not be sent."""
-    has_running_turn = False
-    is_last = False
-    """Whether the agent's later turns must commit alone."""
-    held_calls = 0
-    """How many messages must pass a lease's gate, including those still at an earlier gate."""
-
-    def __init__(self) -> None:
-        self.sealed = asyncio.Event()
-        """Setting it starts the commit, which then takes no more writes."""
-        self.ended = asyncio.Event()
-        self.on_ended: list[Callable[[], object]] = []
-
-    @property
-    def is_active(self) -> bool:
-        """Whether new output must pass the gate. Tasks inherit it, and may outlive their turn."""
-        return self.has_running_turn or not self.ended.is_set()
-
-    async def flush(self) -> None:
-        """Start the commit now, and wait until it has succeeded or failed."""
-        self.sealed.set()
-        await self.ended.wait()
+class OutputGate(Protocol):
+    """Holds back what a turn sends until the writes that it may have read are committed."""
 
     async def enter(self) -> None:
-        """Like `flush`, but raise `NotCommitted` if the commit fails."""
-        if self.is_active:
-            await self.flush()
-            if self.error is not None:
-                raise copy(self.error)
+        """Wait for those writes, on any event loop. Raises `NotCommitted` if they are lost."""
+        ...
 
 
 _new_work: Final = maker(BackgroundWork)
@@ -111,7 +79,8 @@ def end_background(token: Token[Any]) -> None:
 
 async def wait_for_earlier_turns() -> None:
     """Pass the caller's `OutputGate`, if it has one. Raises `NotCommitted`."""
-    if isinstance(gate := call_context.get(), OutputGate):
+    gate = call_context.get()
+    if gate is not None and not isinstance(gate, BackgroundWork):
         await gate.enter()
 
 
@@ -126,7 +95,7 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
     began, refusals, token = now(), count(1), call_context.set(None)
     try:
-        if isinstance(work, OutputGate):
+        if not isinstance(work, BackgroundWork):
             await work.enter()
             return await call(*args, **options)
         while True:

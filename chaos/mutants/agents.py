@@ -21,7 +21,7 @@ from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
 from quorate.hosts.agents import components
-from quorate.hosts.agents.activation import activation, shared_commit
+from quorate.hosts.agents.activation import shared_commit
 from quorate.hosts.agents.directory import host_lease
 from quorate.hosts.agents.directory.directory import Change, Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
@@ -312,7 +312,7 @@ MUTANTS = (
         (components, "Reminders", UnsettledReminders),
         world={"lasting": 0.1},
     ),
-    _mutant("reply-before-commit", (activation, "SharedCommit", EarlyReply), world=SHARING),
+    _mutant("reply-before-commit", (shared_commit, "SharedCommit", EarlyReply), world=SHARING),
     _mutant("tell-escapes-lost-turn", (Calls, "_hold", never_hold), world=SHARING),
     _mutant("old-cache-served", (components, "Directory", StaleDirectory)),
     _mutant(

@@ -138,7 +138,6 @@ class AgentEngine:
         self._on_tick()
         parts.job_outbox.on_beat()
         parts.minority.check()
-        parts.calls.release_held()
         parts.deadlocks.check(now)
         parts.placement.on_beat()
         parts.states.on_beat(now)

@@ -7,13 +7,13 @@ a turn belong to it until it is closed.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Final, Protocol
 
-from quorate.core.background_calls import OutputGate
 from quorate.core.errors import QuorateError
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.message import Message
@@ -27,6 +27,16 @@ class Writes(Protocol):
 
     def commit(self, until: float, marks: list[Mark], /) -> Awaitable[object]: ...
     def rollback(self) -> None: ...
+
+
+class PendingCommit(Protocol):
+    """A commit of several turns: see `activation/shared_commit.py`."""
+
+    sealed: asyncio.Event
+    """Setting it starts the commit, which then takes no more writes."""
+    ended: asyncio.Event
+    error: QuorateError | None
+    """Set if the commit has failed. What waited for it must then not be sent."""
 
 
 class Phase(Enum):
@@ -70,9 +80,9 @@ class Turn:
     started_at: float
     shared: bool
     buffer: Writes | None = None
-    gate: OutputGate | None = None
+    earlier_commit: PendingCommit | None = None
     """The commit of earlier turns that was pending when this turn started."""
-    held_by: OutputGate | None = None
+    held_by: PendingCommit | None = None
     """The shared commit that was pending when this turn closed. Its tasks' reads wait for it."""
     # Subscripted factories would slow every turn.
     marks: list[Mark] = field(default_factory=list)
@@ -103,6 +113,15 @@ class Turn:
     def is_committing(self) -> bool:
         """Whether a commit that is in flight or pending decides its outcome."""
         return self.phase in (COMMITTING, HELD)
+
+    @property
+    def commit_ahead(self) -> PendingCommit | None:
+        """The commit of earlier turns on which what it sends now depends, if there is one."""
+        commit = self.earlier_commit
+        if commit is None or not commit.ended.is_set():
+            return commit
+        # A failure ends the turn. The tasks that outlive it read the stored state again.
+        return commit if commit.error is not None and not self.closed else None
 
     def advance(self, phase: Phase) -> None:
         """Enter the next phase. All changes of the phase go through this method."""

@@ -4,7 +4,7 @@ Invariants:
 
 - A message leaves the mailbox only while the host may act for its agents.
 - A turn's changes are committed atomically after its method returns, and before the reply is sent.
-- Waiting turns may share a commit: see `SharedCommit`.
+- Waiting turns may share a commit: see `SharedCommit`. What they send waits in the `Outbox`.
 - Shared turns start in mailbox order, may overlap with later turns, and change nothing.
 - When the activation ends, messages that have not started are returned unchanged.
 """
@@ -15,7 +15,7 @@ import asyncio
 import math
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.background_calls import call_context
 from quorate.core.codec import Malformed
@@ -36,9 +36,9 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
-from quorate.hosts.agents.activation.flood import FloodDetector
 from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket_of
-from quorate.hosts.agents.activation.shared_commit import NO_COMMIT, LastCommit, SharedCommit
+from quorate.hosts.agents.activation.outbox import Outbox
+from quorate.hosts.agents.activation.shared_commit import CommitSharing
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.yielding import (
     PROBE_INTERVAL_S,
@@ -79,6 +79,7 @@ from quorate.hosts.user_code.failures import as_agent_error, text_of
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.crashes import Crashes, Guard
+    from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.state.agent_state import AgentState
     from quorate.hosts.model.activation_protocol import ActivationProtocol
 
@@ -96,6 +97,8 @@ class ActivationHost(MailboxHost, Protocol):
 
     pools: Pools
     crashes: Crashes
+    lease: HostLease
+    is_stopping: bool
     running: dict[Activation, None]
     """The activations that are currently running an exclusive turn."""
     services: Any
@@ -156,11 +159,7 @@ class Activation:
     start_counts: bool = False
     """Whether a failure of this activation is the agent's fault, and not the cluster's."""
     turn: Turn | None = None
-    """The exclusive turn that runs now, or else the last one that waits for `pending`."""
-    commits_alone: bool = False
-    """Whether it has stopped sharing commits, because it tells a bounded mailbox."""
-    pending: SharedCommit | None = None
-    last_commit: LastCommit = NO_COMMIT
+    """The exclusive turn that runs now."""
     shared_turns: dict[Turn, asyncio.Task[None]] = field(
         default_factory=dict[Turn, asyncio.Task[None]]
     )
@@ -172,7 +171,6 @@ class Activation:
     """The total duration of its turns, including time spent waiting."""
     commits_s: tuple[float, ...] = (0.0, 0.0, 0.0)
     """The durations of its last three commits."""
-    _flood: FloodDetector | None = None
     meter: CpuMeter | None = None
     """Measures the event loop time that its turns use, when that is needed."""
     _move_decided: asyncio.Future[None] | None = None
@@ -192,6 +190,8 @@ class Activation:
     agent: AgentHooks = field(init=False)
     fence: Fence = field(init=False)
     mailbox: Mailbox = field(init=False)
+    outbox: Outbox = field(init=False)
+    sharing: CommitSharing = field(init=False)
     brought_up: asyncio.Future[None] = field(init=False)
     """Resolves when the agent is ready for turns, or fails with the activation error."""
     last_active: float = field(init=False)
@@ -207,6 +207,8 @@ class Activation:
         self.agent._activation = self  # pyright: ignore[reportPrivateUsage]
         self.fence = Fence(self)
         self.mailbox = Mailbox(self)
+        self.outbox = Outbox(self)
+        self.sharing = CommitSharing(self)
         self.brought_up = self.host.context.loop.create_future()
         self.last_active = self.host.now()
         self._gate = self.host.gate
@@ -232,6 +234,17 @@ class Activation:
         return not self.alive or self.move is BINDING
 
     @property
+    def is_replaced(self) -> bool:
+        """Whether this host knows that another instance has taken its place, or is about to."""
+        if self.status in TAKES or self.anonymous or (self.degraded and not self.read_only):
+            return False
+        record = self.host.context.group.machine.agent(self.name)
+        if record is None:  # the agent has stopped, and has no successor
+            return False
+        has_lost_lease = self.status is Status.GONE and not self.host.lease.covers(record)
+        return record.epoch > self.epoch or (has_lost_lease and not self.host.is_stopping)
+
+    @property
     def alive(self) -> bool:
         """Whether the agent has neither stopped nor left. Passivation does not change that."""
         return self.status not in OVER
@@ -249,7 +262,12 @@ class Activation:
     @property
     def has_turns(self) -> bool:
         """Whether any turn has started and has not been answered."""
-        return self.turn is not None or bool(self.shared_turns)
+        return self.has_exclusive_turns or bool(self.shared_turns)
+
+    @property
+    def has_exclusive_turns(self) -> bool:
+        """Whether an exclusive turn runs, or waits for a shared commit."""
+        return self.turn is not None or self.sharing.pending is not None
 
     @property
     def caller(self) -> Sender | None:
@@ -275,6 +293,7 @@ class Activation:
         self.status = next_status(self.status, happening)
         if not self.alive:
             resolve(self._move_decided)
+        self.outbox.drain()
 
     def advance_move(self, phase: MovePhase) -> None:
         """Change the phase of the move. All such changes go through this method."""
@@ -371,7 +390,8 @@ class Activation:
         )
 
     def nudge(self) -> None:
-        """Wake the message loop, because the host may act again or the agent has resumed."""
+        """Resume sending and handling messages, because the agent may act again."""
+        self.outbox.drain()
         resolve(self._wake)
 
     async def _live(self, guard: Guard | None) -> None:
@@ -425,8 +445,8 @@ class Activation:
                 await self._wake
                 self._wake = None
                 continue
-            if self.pending is not None and self.pending.sealed.is_set():
-                await self.pending.flush()
+            if (pending := self.sharing.pending) is not None and pending.sealed.is_set():
+                await pending.flush()
                 continue
             at = now()
             if (at > gate.probe_at or gate.closed) and not entered:
@@ -457,8 +477,8 @@ class Activation:
             else:
                 await self._exclusive(message, method, at)
             if self._stop_reason is not None:
-                if self.pending is not None:
-                    await self.pending.flush()
+                if self.sharing.pending is not None:
+                    await self.sharing.pending.flush()
                 host.on_stops_itself(self, self._stop_reason)
                 return
             if self.throttle_s:
@@ -545,10 +565,10 @@ class Activation:
             turn.until = began + limit_s
         if marks:
             turn.marks = marks
-        if self.pending is not None and is_ordinary_call(self, message):
-            turn.gate, self.pending.has_running_turn = self.pending, True
-            self.state.begin(turn).earlier = self.pending.buffer
-            call_context.set(turn.gate)
+        if (pending := self.sharing.pending) is not None and self.sharing.may_overlap(message):
+            turn.earlier_commit = pending
+            self.state.begin(turn).earlier = pending.buffer
+            call_context.set(self.outbox)
         running = self.host.running
         running[self] = None
         current_turn.set(turn)
@@ -572,8 +592,7 @@ class Activation:
                 raise
             ok = False
         finally:
-            if turn.gate is not None:
-                turn.gate.has_running_turn = False
+            if turn.earlier_commit is not None:
                 call_context.set(None)
         if not ok:
             task = asyncio.current_task()
@@ -581,8 +600,9 @@ class Activation:
                 task.uncancel()
             label_error(turn, value)
             self._roll_back(turn)
-        turn.close(ENDED if self.pending is None else HELD)
-        self.turn = self.pending and turn
+        pending = self.sharing.pending
+        turn.close(ENDED if pending is None else HELD)
+        self.turn = None
         running.pop(self, None)
         current_turn.set(None)
         self.turns += 1
@@ -592,8 +612,8 @@ class Activation:
         self.busy_s += at - began
         if self.mailbox.backlog or gate.is_saturated:
             self.mailbox.admission().on_finish(ticket_of(message), began, at)
-        if self.pending is not None:
-            self.pending.hold(turn, ok, value)
+        if pending is not None:
+            pending.hold(turn, ok, value)
         else:
             self.reply(message, ok, value)
 
@@ -607,10 +627,10 @@ class Activation:
 
     def on_commit_ended(self, error: QuorateError | None) -> None:
         """Forget the shared commit. If it failed, stop the turn that may have read its writes."""
-        turn, self.pending, self.last_active = self.turn, None, self.host.now()
-        if turn is None or turn.closed:
-            self.turn = None
-        elif error is not None and turn.gate is not None:
+        self.sharing.pending = None
+        self.last_active = self.host.now()
+        turn = self.turn
+        if error is not None and turn is not None and turn.earlier_commit is not None:
             self._roll_back(turn)  # now, because `state.local` is undone newest first
             self._stop(turn, error)
 
@@ -621,7 +641,7 @@ class Activation:
             return  # the loop is closed, so there is nobody to notify
         self._roll_back(turn)
         turn.close()
-        self.turn = self.pending and turn
+        self.turn = None
         if self.status in OVER:
             self._end(message, False, label_error(turn, self._cut_short(turn)))
         else:
@@ -669,8 +689,9 @@ class Activation:
 
     async def _run(self, turn: Turn, message: Message, method: Method | None) -> Any:
         """Run the method, commit its writes, and return its result."""
-        if self.pending is not None and turn.gate is None:  # it may read only committed state
-            await (self.pending.ended.wait() if turn.shared else self.pending.flush())
+        pending = self.sharing.pending
+        if pending is not None and turn.earlier_commit is None:  # it may read only committed state
+            await (pending.ended.wait() if turn.shared else pending.flush())
             await self._wait_for_ownership(turn)
         request_id = None
         if message.options is not None and "request_id" in message.options and not turn.shared:
@@ -698,8 +719,8 @@ class Activation:
                 value = await value
             if method.signature is not None and message.kind == "ask":
                 method.signature.check_answer(value)
-            if self._flood and not turn.shared:
-                self._flood.on_returned(method.name, self.host.now() - turn.started_at)
+            if self.sharing.flood and not turn.shared:
+                self.sharing.flood.on_returned(method.name, self.host.now() - turn.started_at)
         if turn.stopped is not None:  # the method ignored the cancellation
             raise turn.stopped
         turn.advance(RETURNED)
@@ -710,33 +731,12 @@ class Activation:
         if request_id is not None:
             self.state.once().keep(request_id, value, turn)
         if turn.buffer is not None or turn.marks:
-            is_busy = turn.gate or self.mailbox.queue or message.came_at < self.last_commit.ended_at
-            if not (is_busy and await self._share_commit(turn)):
+            has_waited = turn.earlier_commit or message.came_at < self.sharing.last_ended_at
+            if not ((has_waited or self.mailbox.queue) and await self.sharing.join(turn)):
                 await self.commit(turn)
         elif not self.holds:  # another activation may have made the result stale
             await self._wait_for_ownership(turn)
         return value
-
-    async def _share_commit(self, turn: Turn) -> bool:
-        """Add a turn's writes to a shared commit, or return False once it can commit alone."""
-        buffer = self.state.begin(turn)
-        consent = self.cls.cls.share_commits
-        buffer.done = True
-        is_plain = is_ordinary_call(self, turn.message) and not turn.marks
-        if consent is None and is_plain and not buffer.strong:
-            self._flood = self._flood or FloodDetector()
-            consent = self._flood.includes(self, turn.message, self.host.now())
-        is_allowed = is_plain and consent
-        if (pending := self.pending) is not None:
-            is_open = is_allowed and self.holds and not pending.sealed.is_set()
-            if is_open and self.state.can_share(buffer, pending.buffer):
-                pending.buffer.absorb(buffer)
-                return True
-            await pending.enter()
-        if is_allowed and not self.commits_alone and self.state.can_share(buffer, None):
-            self.pending = SharedCommit(self, turn)
-            self.pending.buffer.absorb(buffer)
-        return self.pending is not None
 
     async def _wait_for_ownership(self, turn: Turn) -> float:
         """Wait until no other host can be running the agent. Returns the commit's deadline."""
@@ -749,6 +749,8 @@ class Activation:
                 f"agent {self.name!r}, epoch {self.epoch}: this host can no longer be sure that "
                 "it runs the agent; the turn was rolled back"
             )
+        if self.outbox.items:  # the host's `nudge` may come later than this commit
+            self.outbox.drain()
         return until
 
     async def commit(self, turn: Turn, latest: float = math.inf) -> None:
@@ -822,6 +824,8 @@ class Activation:
                 self.on_progress(None)
 
     def _end(self, message: Message, ok: bool, value: object) -> None:
+        if self.outbox.items:  # the host's `nudge` may come later than this reply
+            self.outbox.drain()
         if self.degraded:
             message.degraded = True
         if not ok:
@@ -846,7 +850,7 @@ class Activation:
     def interrupt(self, turn: Turn, why: str) -> None:
         """Interrupt and roll back a turn that took too long, and notify its caller."""
         turn.until, turn.interrupted_at = 0.0, self.host.now()
-        if self.turn is not turn or self._pump is None or turn.closed:
+        if self.turn is not turn or self._pump is None:
             return
         text = f"agent {self.name!r}, {turn.message.method}: {why}"
         turn.stopped = (
@@ -894,7 +898,7 @@ class Activation:
 
     def exclusive_turns(self) -> tuple[Turn | None, ...]:
         """Return `turn` and the turns that wait for a shared commit."""
-        return self.turn, *(self.pending.outcomes if self.pending else ())
+        return self.turn, *(self.sharing.pending.outcomes if self.sharing.pending else ())
 
     def turn_of(self, message: Message) -> Turn | None:
         """Return the turn that is handling a message, if any."""
@@ -913,9 +917,9 @@ class Activation:
         """End the activation immediately, without hooks. Returns the messages not yet started."""
         if happening is not None and self.status is not Status.GONE:
             self.become(happening)
-        if self.pending is not None:
-            self.pending.task.cancel()
-            self.pending.end(self._cut_short(self.pending.turn))
+        if (pending := self.sharing.pending) is not None:
+            pending.task.cancel()
+            pending.end(self._cut_short(pending.turn))
         if self._pump is not None and self._pump is not asyncio.current_task():
             self._pump.cancel()
             turn = self.turn
@@ -942,7 +946,8 @@ class Activation:
 
     def tasks(self) -> list[asyncio.Task[None]]:
         """Return the activation's tasks, which may have finished."""
-        tasks = self._pump, self.pending and self.pending.task, *self.shared_turns.values()
+        pending = self.sharing.pending
+        tasks = self._pump, pending and pending.task, *self.shared_turns.values()
         return [task for task in tasks if task is not None]
 
     def describe(self) -> dict[str, Any]:
@@ -967,11 +972,6 @@ class Activation:
         }
 
 
-def is_ordinary_call(activation: Activation, message: Message) -> bool:
-    """Return whether a message is an ordinary call, whose turn may overlap with a commit."""
-    method, options = activation.cls.methods.get(message.method), message.options or {}
-    if message.work is not None or method is None or method.durable is not None:
-        return False
-    pending = activation.pending
-    is_repeat = pending is not None and options.get("request_id", "") in pending.request_ids
-    return not (is_repeat or STREAM in options or RESENT in options or activation.degraded)
+def activation_of(turn: Turn) -> Activation:
+    """Return the activation of a turn. The layer of `Turn` knows it only by a protocol."""
+    return cast(Activation, turn.activation)

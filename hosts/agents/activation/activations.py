@@ -407,6 +407,7 @@ class Activations:
                 and now - activation.last_active >= idle_s
                 and activation.idle
                 and not activation.paused
+                and not activation.outbox.items
                 and activation.status is Status.ACTIVE
                 and home_of(activation.name) is None
                 and not any(needs(activation) for needs in self.needed_by)
@@ -417,7 +418,7 @@ class Activations:
         """Interrupt turns that take too long."""
         for activation in list(self.running):
             turn = activation.turn
-            if turn is not None and turn.until and now > turn.until and not turn.closed:
+            if turn is not None and turn.until and now > turn.until:
                 limit_s = turn.until - turn.started_at
                 activation.interrupt(turn, f"the turn took longer than {limit_s:g} s")
 

@@ -57,6 +57,8 @@ class FloodDetector:
 
     def includes(self, agent: BusyAgent, message: Message, now: float) -> bool:
         """Return whether the message of the current turn is part of a flood."""
+        if not agent.queue and message.came_at > self._last_came_at:
+            return False  # no later call would gain anything
         commit_s = sorted(agent.commits_s)[1]  # the median, which ignores one stall
         backlog_s = commit_s * len(agent.queue)
         is_due = now >= self._reviewed_at + REVIEW_PER_MESSAGE_S * len(agent.queue)

@@ -68,6 +68,8 @@ class MailboxOwner(ActivationProtocol, GatedAgent, Protocol):
     def host(self) -> MailboxHost: ...
     @property
     def paused(self) -> bool: ...
+    @property
+    def has_exclusive_turns(self) -> bool: ...
 
 
 class Mailbox:
@@ -111,7 +113,9 @@ class Mailbox:
         if is_busy and (refusal := self.admission().on_arrival(ticket_of(message))):
             message.fail(self._as_full(refusal))
             return False
-        may_wait = message.origin and (self.queue or owner.turn or owner.host.gate.closed)
+        may_wait = message.origin and (
+            self.queue or owner.has_exclusive_turns or owner.host.gate.closed
+        )
         if may_wait and (notice_at := ticket_of(message).notice_at) < math.inf:
             notice = _RefusalNotice(self, message)
             message.notice = notice, owner.host.context.group.deadlines.add(notice_at, notice)

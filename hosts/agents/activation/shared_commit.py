@@ -1,21 +1,23 @@
-"""`SharedCommit`: one commit for several waiting turns of an agent."""
+"""Shared commits: one commit for several waiting turns of an agent."""
 
 from __future__ import annotations
 
+import asyncio
 import math
-from collections.abc import Collection
+from collections.abc import Callable
 from contextvars import Context
 from copy import copy
-from typing import Any, Final, NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
 
-from quorate.core.background_calls import OutputGate
 from quorate.core.codec import Malformed
 from quorate.core.errors import NotCommitted, QuorateError
 from quorate.core.tasks import start_task
-from quorate.hosts.agents.activation.failed_turns import label_error
-from quorate.hosts.agents.activation.mailbox import MailboxHost
-from quorate.hosts.model.activation_protocol import ActivationProtocol
+from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
+from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
+from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
 from quorate.hosts.model.envelope import error_of, error_parts
+from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import ENDED, HELD, RETURNED, Turn
 from quorate.hosts.user_code.failures import as_agent_error
@@ -24,35 +26,90 @@ COMMIT_DELAY_MAX_S: Final = 0.005
 """A commit collects turns for half as long as the previous one took, up to this limit."""
 
 
-class LastCommit(NamedTuple):
-    """What the next shared commit learns from the previous one."""
-
-    ended_at: float = -math.inf
-    delay_s: float = COMMIT_DELAY_MAX_S
-    callers: int = 0
-    """The asks that it answered, and the messages that were waiting by then."""
-
-
-NO_COMMIT: Final = LastCommit()
-
-
-class CommitOwner(ActivationProtocol, Protocol):
-    """An activation, as its shared commit sees it."""
+class CommitOwner(BusyAgent, OutboxOwner, Protocol):
+    """An activation, as its shared commits see it. `Activation` describes the members."""
 
     state: Any
-    last_commit: LastCommit
-    commits_alone: bool
+    outbox: Outbox
 
-    @property
-    def host(self) -> MailboxHost: ...
-    @property
-    def queue(self) -> Collection[Message]: ...
     async def commit(self, turn: Turn, latest: float) -> None: ...
     def reply(self, message: Message, ok: bool, value: object) -> None: ...
     def on_commit_ended(self, error: QuorateError | None) -> None: ...
 
 
-class SharedCommit(OutputGate):
+@dataclass(eq=False, repr=False, slots=True)
+class CommitSharing:
+    """Decides which turns of one activation share a commit, and has the commit that is pending."""
+
+    _owner: CommitOwner
+    pending: SharedCommit | None = None
+    is_off: bool = False
+    """Whether no new commit is shared, because the agent has told a bounded mailbox."""
+    flood: FloodDetector | None = None
+    last_ended_at: float = -math.inf
+    """When the last shared commit ended."""
+    _delay_s: float = COMMIT_DELAY_MAX_S
+    _callers: int = 0
+    """The asks that the last commit answered, and the messages that were waiting by then."""
+
+    def may_overlap(self, message: Message) -> bool:
+        """Return whether a message is an ordinary call, whose turn may overlap with a commit."""
+        method = self._owner.cls.methods.get(message.method)
+        if message.work is not None or method is None or method.durable is not None:
+            return False
+        options = message.options or {}
+        is_repeat = self.pending and options.get("request_id", "") in self.pending.request_ids
+        return not (is_repeat or STREAM in options or RESENT in options or self._owner.degraded)
+
+    def hurry(self) -> None:
+        """Start the pending commit now, because something waits for it."""
+        if self.pending is not None:
+            self.pending.sealed.set()
+
+    async def join(self, turn: Turn) -> bool:
+        """Add a turn's writes to a shared commit, or return False once it can commit alone.
+
+        Raises `NotCommitted` if the commit of the earlier turns fails.
+        """
+        owner = self._owner
+        buffer = owner.state.begin(turn)
+        buffer.done = True
+        is_allowed = self._may_share(turn, has_strong_writes=bool(buffer.strong))
+        if (pending := self.pending) is not None:
+            is_open = is_allowed and owner.holds and not pending.sealed.is_set()
+            if is_open and owner.state.can_share(buffer, pending.buffer):
+                pending.buffer.absorb(buffer)
+                return True
+            await pending.flush()
+            if pending.error is not None:
+                raise copy(pending.error)
+        if self.is_off or not (is_allowed and owner.state.can_share(buffer, None)):
+            return False
+        assert self.pending is None
+        # Callers that were just answered often call again. Without a short wait for them, they
+        # would split into two halves, each of which waits for the other's commit.
+        is_busy = owner.host.now() < self.last_ended_at + self._delay_s
+        callers = self._callers if is_busy else 0
+        self.pending = SharedCommit(owner, turn, self._delay_s, callers, self._on_committed)
+        self.pending.buffer.absorb(buffer)
+        return True
+
+    def _may_share(self, turn: Turn, *, has_strong_writes: bool) -> bool:
+        if turn.marks or not self.may_overlap(turn.message):
+            return False
+        consent = self._owner.cls.cls.share_commits
+        if consent is not None or has_strong_writes:
+            return bool(consent)
+        self.flood = self.flood or FloodDetector()
+        return self.flood.includes(self._owner, turn.message, self._owner.host.now())
+
+    def _on_committed(self, asks: int, took_s: float) -> None:
+        self.last_ended_at = self._owner.host.now()
+        self._delay_s = min(took_s / 2, COMMIT_DELAY_MAX_S)
+        self._callers = asks + len(self._owner.queue)
+
+
+class SharedCommit:
     """The merged writes of turns that have ended, and the outcomes that wait for them.
 
     A turn with only plain writes adds them to the activation's shared commit, and the next turn
@@ -64,19 +121,32 @@ class SharedCommit(OutputGate):
     do its turns and the turn that runs behind it.
     """
 
-    def __init__(self, activation: CommitOwner, first: Turn) -> None:
-        super().__init__()
+    def __init__(
+        self,
+        activation: CommitOwner,
+        first: Turn,
+        delay_s: float,
+        callers: int,
+        on_committed: Callable[[int, float], None],
+    ) -> None:
+        """Collect turns for `delay_s`, or until it has `callers` of them and the mailbox is empty.
+
+        `on_committed` gets the number of asks that were answered, and the commit's duration.
+        """
+        self.sealed = asyncio.Event()
+        self.ended = asyncio.Event()
+        self.error: QuorateError | None = None
         self._activation = activation
+        self._callers = callers
+        self._on_committed = on_committed
         self.turn = Turn(activation, first.message, first.started_at, shared=False)
         """Stands for all the turns in the commit."""
         self.turn.advance(RETURNED)
         self.buffer = activation.state.begin(self.turn)
         self.outcomes: dict[Turn, tuple[bool, object]] = {}
         self.request_ids: set[str | None] = set()
-        loop, last = activation.host.context.loop, activation.last_commit
-        is_busy = activation.host.now() < last.ended_at + last.delay_s
-        self._callers = last.callers if is_busy else 0
-        self._timer = loop.call_later(last.delay_s, self.sealed.set)
+        loop = activation.host.context.loop
+        self._timer = loop.call_later(delay_s, self.sealed.set)
         self.task = start_task(loop, self._commit(), context=Context())
 
     def hold(self, turn: Turn, ok: bool, value: Any) -> None:
@@ -93,23 +163,25 @@ class SharedCommit(OutputGate):
         if turn.message.deadline > self.turn.message.deadline:
             self.turn.message = turn.message  # one caller's short timeout must not fail the others
         self.turn.until = max(self.turn.until, turn.until or math.inf)
-        # Callers that were just answered often call again. Without a short wait for them, they
-        # would split into two halves, each of which waits for the other's commit.
         if not self._activation.queue and len(self.outcomes) >= self._callers:
             self.sealed.set()
 
+    async def flush(self) -> None:
+        """Start the commit now, and wait until it has succeeded or failed."""
+        self.sealed.set()
+        await self.ended.wait()
+
     async def _commit(self) -> None:
         await self.sealed.wait()
-        activation, now = self._activation, self._activation.host.now
+        now = self._activation.host.now
         began = now()
         try:
-            await activation.commit(self.turn, self.turn.until)
+            await self._activation.commit(self.turn, self.turn.until)
         except Exception as error:
             self.end(as_agent_error(error))
         else:
             asks = sum(turn.message.kind == "ask" for turn in self.outcomes)
-            delay_s = min((now() - began) / 2, COMMIT_DELAY_MAX_S)
-            activation.last_commit = LastCommit(now(), delay_s, asks + len(activation.queue))
+            self._on_committed(asks, now() - began)
             self.end(None)
 
     def end(self, error: QuorateError | None) -> None:
@@ -117,7 +189,6 @@ class SharedCommit(OutputGate):
         if self.ended.is_set():
             return
         activation = self._activation
-        activation.commits_alone = self.is_last
         self._timer.cancel()
         self.ended.set()
         if error is None:
@@ -127,8 +198,7 @@ class SharedCommit(OutputGate):
             self.error = NotCommitted(f"agent {activation.name!r}: {text}")
         activation.on_commit_ended(copy(self.error))
         self.buffer.rollback()  # the running turn now reads the stored values
-        for release in self.on_ended:
-            release()
+        activation.outbox.drain()  # first, or a caller with a reply could overtake those messages
         for turn, (ok, value) in self.outcomes.items():
             turn.advance(ENDED)
             buffer: Any = turn.buffer
@@ -141,4 +211,4 @@ class SharedCommit(OutputGate):
                 own = {"asked": buffer.receipt.asked, "level": buffer.weakest or "strong"}
                 buffer.receipt.__dict__.update(vars(self.buffer.receipt), **own)
             activation.reply(turn.message, ok, value)
-        self.outcomes, self.on_ended = {}, []  # they refer back to this object
+        self.outcomes = {}  # the turns refer back to this object

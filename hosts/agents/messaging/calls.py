@@ -10,10 +10,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from copy import copy
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.background_calls import OutputGate
 from quorate.core.errors import (
     BreakerOpen,
     CircularAsk,
@@ -27,7 +27,9 @@ from quorate.core.errors import (
 from quorate.core.histogram import Histogram
 from quorate.core.tasks import retrieve_error
 from quorate.core.tracing import along, in_use
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.activation.mailbox import deadline_of
+from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
@@ -39,21 +41,16 @@ from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.message import HELD, TELL_KEPT_S, Message, Sender
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.proxy_types import Interceptor, StartedRuns
-    from quorate.hosts.model.activation_protocol import ActivationProtocol
     from quorate.hosts.model.context import AgentContext
 
 S = TypeVar("S", bound=OutgoingMessage)
-Send = Callable[[str, OutgoingMessage], None]
 LEFT_KEPT: Final = 4096
-HELD_CALLS_MAX: Final = 10_000
-"""How many messages of one agent may wait for the confirmation of the lease."""
-FENCED: Final = "this host can no longer be sure that it runs the sending agent; nothing was sent"
 
 
 class Calls:
@@ -91,11 +88,6 @@ class Calls:
         """(ask, host) -> where that host forwarded it, until the notices of earlier hops arrive."""
         self._burst: dict[str, int] = {}
         """Local agent -> the tells that were held for it in this iteration of the event loop."""
-        self._lease_gates: dict[ActivationProtocol, OutputGate] = {}
-        """Hold back the messages of agents while this host's lease is in doubt."""
-        parts.lease.when_changed(lambda state: self.release_held())
-        parts.activations.needed_by.append(lambda activation: activation in self._lease_gates)
-        self._cut_off = context.cut_off
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
         self.router = MessageRouter(context, parts, stand_in=stand_in)
@@ -154,7 +146,7 @@ class Calls:
             message.fail(refusal)
             return message
         message.bucket = self._deadlines.add(message.deadline, message)
-        self._send(target, message)
+        self._send(message)
         return message
 
     def _check_breaker(self, message: OutgoingMessage, timeout_s: float) -> BreakerOpen | None:
@@ -197,8 +189,7 @@ class Calls:
         )
         message.wait_s = explicit_s or self._timeout_s
         self.put_off(message, message.wait_s)
-        if not self._hold(message, self.dispatch):
-            self.dispatch(target, message)
+        self._send(message)
         return message
 
     def tell(
@@ -222,17 +213,10 @@ class Calls:
         message = self._make("tell", target, method, args, kwargs, options)
         message.deadline = self.now() + TELL_KEPT_S
         if self._own_loop.is_free():
-            self._send(target, message)
-        else:  # called from another thread
-            if message.gates:  # the lease may have been confirmed just before the gate was added
-                self._own_loop.call_soon(self.release_held)
-            self._own_loop.call_soon(lambda: self._send_deferred(target, message))
-
-    def _send_deferred(self, target: str, message: OutgoingMessage) -> None:
-        try:
-            self._send(target, message)
-        except QuorateError as error:
-            self._on_dead(target, message, str(error))
+            self._send(message)
+        else:  # called from another thread, which cannot tell whether the outbox is still open
+            message.held_in = current_turn.get()
+            self._own_loop.call_soon(partial(self._send_deferred, message))
 
     def _make(
         self,
@@ -257,17 +241,13 @@ class Calls:
         if turn is None:
             message.sender = self._program
         else:
-            activation = turn.activation
-            message.gates = (turn.gate,) if turn.gate and turn.gate.is_active else ()
+            activation = activation_of(turn)
             message.sender = Sender(self._host_id, activation.name, activation.epoch)
-            if not activation.holds:
-                gate = self._lease_gates.setdefault(activation, OutputGate())
-                if activation.is_fenced or self._cut_off() or gate.held_calls >= HELD_CALLS_MAX:
-                    raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
-                gate.held_calls += 1
-                message.gates = (*message.gates, gate)
+            if not activation.outbox.is_open(turn):
+                activation.outbox.check_lease()
+                message.held_in = turn
             if kind == "ask" and not turn.closed:
-                message.chain = (*turn.message.chain, turn.activation.name)
+                message.chain = (*turn.message.chain, activation.name)
                 if len(message.chain) >= wire.CHAIN_NAMES_MAX:
                     raise CircularAsk(
                         f"the chain of nested calls is too long: {len(message.chain)} agents are "
@@ -282,59 +262,16 @@ class Calls:
                     turn.on_closed.append(lambda: self.canceller.end_with(turn, message))
         return message
 
-    def _hold(self, message: OutgoingMessage, send: Send) -> bool:
-        """Call `send` once the message's gates have opened, or return False if they have."""
-        message.gates = [gate for gate in message.gates if gate.error or not gate.ended.is_set()]
-        if not message.gates:
-            return False
-        gate = message.gates[0]
-        if message.future is not None:
-            gate.sealed.set()
-            message.future.add_done_callback(retrieve_error)  # a lost turn does not await it
-        elif (cls := self._methods.class_of(message.target)) is None or cls.limits_mailbox:
-            # Only a tell that is sent at once can respect the limit, so the sender stops sharing.
-            gate.is_last |= cls is not None
-            gate.sealed.set()
-            self._admit_held(message.target, message)
-        self._release(message, send)
-        return True
-
-    def _release(self, message: OutgoingMessage, send: Send) -> None:
-        """Send or fail a held message, or wait at its next closed gate."""
-        if closed := [gate for gate in message.gates if not gate.ended.is_set()]:
-            closed[0].on_ended.append(lambda: self._release(message, send))
-        elif error := next((gate.error for gate in message.gates if gate.error), self._stopped):
-            if message.kind == "tell":
-                self._on_dead(message.target, message, str(error))
-            message.fail(copy(error))
-        elif not message.ended:
-            send(message.target, message)
-
-    def release_held(self) -> None:
-        """Send the messages of agents that may act again, and fail those of fenced agents."""
-        for activation in list(self._lease_gates):
-            error = self._stopped or (Fenced(FENCED) if activation.is_fenced else None)
-            if (error or activation.holds) and (gate := self._lease_gates.pop(activation, None)):
-                gate.error = error
-                gate.ended.set()
-                for release in gate.on_ended:
-                    release()
-
-    def _admit_held(self, target: str, message: OutgoingMessage) -> None:
-        """Promise a held tell room. Raises `MailboxFull` if even an empty mailbox had none."""
-        if (receiver := self._live.get(target)) is not None:
-            self._burst[target] = self._burst.get(target, 0) + 1
-            self._loop.call_soon(self._burst.clear)
-            if self._burst[target] > (capacity := receiver.mailbox.capacity):
-                raise receiver.mailbox.refuse(f"{capacity} more about to arrive")
-        message.options = {**(message.options or {}), HELD: True}
-
-    def _send(self, target: str, message: OutgoingMessage) -> None:
-        if message.gates and self._hold(message, self._send_deferred):
+    def _send(self, message: OutgoingMessage) -> None:
+        """Send a message, or queue it in its sender's outbox. A tell may raise `MailboxFull`."""
+        turn = message.held_in
+        if turn is not None and self._hold(message, turn):
             return
+        target = message.target
         activation = self._live.get(target)
         if (
             activation is not None
+            and type(message) is not StreamAsk
             and not (self._holds and target in self._holds)
             and not (self._routes and target in self._routes)
             and not (message.known and self._class_error(target, message.known.kind))
@@ -353,6 +290,53 @@ class Calls:
                 message.fail(error)
                 return
         self.dispatch(target, message)
+
+    def _send_deferred(self, message: OutgoingMessage) -> None:
+        """Like `_send`, when the sender is no longer there to get an error."""
+        try:
+            self._send(message)
+        except QuorateError as error:
+            self._on_dead(message.target, message, str(error))
+
+    # --- the sender's outbox ----------------------------------------------------------------------
+
+    def _hold(self, message: OutgoingMessage, turn: Turn) -> bool:
+        """Queue a message in the outbox of its sender, or return False if it can leave now."""
+        sender = activation_of(turn)
+        if not sender.outbox.must_wait(turn, self._loop):
+            message.held_in = None
+            return False
+        if message.future is not None:
+            sender.sharing.hurry()
+            message.future.add_done_callback(retrieve_error)  # a lost turn does not await it
+        elif (cls := self._methods.class_of(message.target)) is None or cls.limits_mailbox:
+            # Only a tell that is sent at once can respect the limit, so the sender stops sharing.
+            sender.sharing.is_off |= cls is not None and turn.commit_ahead is not None
+            sender.sharing.hurry()
+            self._promise_room(message)
+        message.was_held = True
+        sender.outbox.put(turn, partial(self._release, message))
+        return True
+
+    def _promise_room(self, message: OutgoingMessage) -> None:
+        """Let a held tell exceed the mailbox. Raises `MailboxFull` if an empty one had no room."""
+        target = message.target
+        if (receiver := self._live.get(target)) is not None:
+            self._burst[target] = self._burst.get(target, 0) + 1
+            self._loop.call_soon(self._burst.clear)
+            if self._burst[target] > (capacity := receiver.mailbox.capacity):
+                raise receiver.mailbox.refuse(f"{capacity} more about to arrive")
+        message.options = {**(message.options or {}), HELD: True}
+
+    def _release(self, message: OutgoingMessage, error: QuorateError | None) -> None:
+        """Send a message that leaves the outbox, or fail it."""
+        if error := copy(self._stopped) or error:
+            if message.kind == "tell":
+                self._on_dead(message.target, message, str(error))
+            message.fail(error)
+        elif not message.ended:
+            message.held_in = None
+            self._send_deferred(message)
 
     # --- replies ----------------------------------------------------------------------------------
 
@@ -439,8 +423,7 @@ class Calls:
         """Fail a message whose deadline has passed, or stop its turn first."""
         if message.ended:
             return
-        waits_for_lease = any(gate.held_calls and not gate.ended.is_set() for gate in message.gates)
-        if waits_for_lease:
+        if message.held_in is not None and not message.held_in.activation.holds:
             message.fail(Fenced(FENCED))
             return
         if message.stops and not message.stopping:
@@ -472,7 +455,6 @@ class Calls:
         if self._stopped is not None:
             return
         self._stopped = error or Stopped("the host is stopped or stopping")
-        self.release_held()
         self._retries.stop()
         self.guaranteed.stop()
         for message in list(self._pending.values()):

@@ -20,9 +20,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec, tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.background_calls import OutputGate, until_answered
+from quorate.core.background_calls import until_answered
 from quorate.core.errors import (
     AgentNotFound,
+    Fenced,
     NoQuorum,
     OutcomeUnknown,
     Overloaded,
@@ -38,7 +39,9 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
+from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, taken_out
@@ -224,7 +227,6 @@ class _PendingTell(NamedTuple):
     options: dict[str, Any]
     sender: str
     retry: Retry
-    gate: OutputGate | None = None
     sent_at: float = 0.0
 
 
@@ -287,16 +289,21 @@ class GuaranteedSender:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
-        if gate := turn.gate if turn and turn.gate and turn.gate.is_active else None:
-            gate.sealed.set()  # the turn must not join a commit that could drop this message
-        self._put(_PendingTell(target, method, body, sent, sender, retry, gate=gate))
+        letter = _PendingTell(target, method, body, sent, sender, retry)
+        if turn is None or not _must_wait(turn, self._context.loop):
+            self._put(letter)
+            return
+        activation = activation_of(turn)
+        activation.sharing.hurry()  # the turn must not join a commit that could drop this message
+        self._count_in(letter)
+        activation.outbox.put(turn, partial(self._release, letter))
 
     # --- with the turn's commit -------------------------------------------------------------------
 
     def _with_commit(
         self, turn: Turn, target: str, method: str, body: bytes, level: str | None, retry: Retry
     ) -> None:
-        holder: Any = turn.activation
+        holder = activation_of(turn)
         if holder.degraded:
             raise NoQuorum(
                 f"agent {holder.name!r}: an exactly-once message cannot be sent without a majority"
@@ -355,6 +362,10 @@ class GuaranteedSender:
     # --- until it is acknowledged -----------------------------------------------------------------
 
     def _put(self, letter: _PendingTell) -> None:
+        self._count_in(letter)
+        self._release(letter, None)
+
+    def _count_in(self, letter: _PendingTell) -> None:
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         if self._waiting_bytes >= WAITING_BYTES_MAX:
@@ -365,6 +376,22 @@ class GuaranteedSender:
             )
         self._waiting += 1
         self._waiting_bytes += len(letter.body) + MESSAGE_BYTES
+
+    def _count_out(self, letter: _PendingTell, error: QuorateError | None) -> None:
+        self._waiting -= 1
+        self._waiting_bytes -= len(letter.body) + MESSAGE_BYTES
+        if error is not None:
+            who = letter.sender or f"host {self._context.host_id}"
+            id_ = self._keep_dead(letter, who, str(error))
+            text = f"tell {letter.method} to agent {letter.target!r} was dead-lettered as {id_}"
+            self._group.failures.failed("messages", text, error)
+
+    def _release(self, letter: _PendingTell, error: QuorateError | None) -> None:
+        if self._stopped:
+            return
+        if error is not None:
+            self._count_out(letter, error)
+            return
         letter = letter._replace(sent_at=self._group.clock.monotonic())
         key = (letter.sender, letter.target)
         line = self._lines.get(key)
@@ -379,26 +406,18 @@ class GuaranteedSender:
         tracing.clear()  # each message has its own trace context
         line = self._lines[key]
         while line:
-            await self._until_acknowledged(line[0])
-            self._waiting_bytes -= len(line.popleft().body) + MESSAGE_BYTES
-            self._waiting -= 1
+            error = await self._until_acknowledged(line[0])
+            self._count_out(line.popleft(), error)
         del self._lines[key]
 
-    async def _until_acknowledged(self, letter: _PendingTell) -> None:
+    async def _until_acknowledged(self, letter: _PendingTell) -> QuorateError | None:
         def send(options: dict[str, Any]) -> AskHandle:
             call = letter.target, letter.method, *wire.decode_call(letter.body)
             return self._ask(*call, options, self._sender(letter.sender))
 
-        if gate := letter.gate:
-            await gate.flush()
-        error = (gate and gate.error) or await self._redelivery.deliver(
+        return await self._redelivery.deliver(
             send, letter.target, letter.options, letter.retry, letter.sent_at
         )
-        if error is not None:
-            who = letter.sender or f"host {self._context.host_id}"
-            id_ = self._keep_dead(letter._replace(gate=None), who, str(error))
-            text = f"tell {letter.method} to agent {letter.target!r} was dead-lettered as {id_}"
-            self._group.failures.failed("messages", text, error)
 
     def _sender(self, name: str) -> Sender:
         """Return the sender with its current epoch, because it may have moved."""
@@ -466,9 +485,15 @@ class GuaranteedSender:
         return {"unacknowledged": self._waiting}
 
 
+def _must_wait(turn: Turn, loop: asyncio.AbstractEventLoop) -> bool:
+    """Return whether a tell of a turn's code must be queued in the outbox. Raises `Fenced`."""
+    activation = activation_of(turn)
+    if activation.is_replaced or activation.collects:
+        raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
+    # An agent that has merely stopped has no successor whose messages it could overwrite.
+    return not activation.is_fenced and activation.outbox.must_wait(turn, loop)
+
+
 def _commits(turn: Turn | None) -> bool:
     """Whether something can be added to the turn's commit."""
-    if turn is None or not turn.can_write:
-        return False
-    holder: Any = turn.activation
-    return not holder.anonymous
+    return turn is not None and turn.can_write and not activation_of(turn).anonymous

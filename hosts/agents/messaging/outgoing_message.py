@@ -7,10 +7,9 @@ is withdrawn.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Protocol, cast
 
-from quorate.core.background_calls import OutputGate
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.histogram import Histogram
@@ -64,13 +63,14 @@ class OutgoingMessage(Message):
         "asked_at",
         "bucket",
         "caller",
-        "gates",
+        "held_in",
         "known",
         "peer",
         "route",
         "stopping",
         "target",
         "turn",
+        "was_held",
     )
 
     def __init__(
@@ -87,8 +87,9 @@ class OutgoingMessage(Message):
         """The route that it took, until it is known to have arrived."""
         self.turn: Turn | None = None
         """The turn that waits for it."""
-        self.gates: Sequence[OutputGate] = ()
-        """The commit and the confirmation of the lease that must succeed before it is sent."""
+        self.held_in: Turn | None = None
+        """The turn that sent it, for as long as it waits in that agent's outbox."""
+        self.was_held = False
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.known: ProxyTypeInfo | None = None
@@ -156,7 +157,7 @@ class OutgoingMessage(Message):
 
     def _tell_breaker(self, ok: bool, asked_at: float, now: float) -> None:
         breakers, destination = self.caller.breakers, (self.target, self.method)
-        if self.future is None or self.gates:  # abandoned or unsent: nothing is known of the agent
+        if self.future is None or self.was_held:  # abandoned or delayed: not the agent's fault
             return
         if ok or now < self.deadline:
             breakers.on_answer(destination)

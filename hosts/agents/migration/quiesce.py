@@ -107,7 +107,7 @@ async def _quiesce(activation: Activation, until: float, min_s: float = PAUSE_MI
             continue
         overdue_at = min([overdue_at, *map(_overdue_at, arrivals)])
         arrivals.clear()
-        if activation.turn is None and now() >= max(earliest, overdue_at):
+        if not activation.has_exclusive_turns and now() >= max(earliest, overdue_at):
             # That message may have left the mailbox since.
             overdue_at = min(map(_overdue_at, activation.queue), default=math.inf)
         if (left_s := min(until, max(earliest, _urgent_at(activation, overdue_at))) - now()) <= 0:
@@ -143,7 +143,7 @@ def _overdue_at(message: Message) -> float:
 def _urgent_at(activation: Activation, overdue_at: float) -> float:
     """Return when shared turns have made a message overdue, or half filled the mailbox."""
     queue = activation.queue
-    if activation.turn is not None or not queue:
+    if activation.has_exclusive_turns or not queue:
         return math.inf
     return -math.inf if 2 * len(queue) >= activation.mailbox.capacity else overdue_at
 

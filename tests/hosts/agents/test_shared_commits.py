@@ -418,7 +418,7 @@ async def test_the_sender_of_held_tells_sees_a_full_mailbox():
         received.clear()
         assert await asyncio.gather(counter.add(), counter.add("send")) == [2, 3]
         assert received == list(range(10))
-        assert host.runtime.agents.live["counter"].commits_alone
+        assert host.runtime.agents.live["counter"].sharing.is_off
 
 
 async def test_a_task_outlives_a_lost_commit(monkeypatch):

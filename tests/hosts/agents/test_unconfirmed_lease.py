@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.agents.messaging import calls as calls_module
+from quorate.hosts.agents.activation.outbox import Outbox
 
 pytestmark = pytest.mark.runner(run=run)
 
@@ -172,7 +172,7 @@ async def test_an_agent_that_continues_in_a_minority_sends_in_order(monkeypatch)
 
 
 async def test_only_a_limited_number_of_messages_wait(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.messaging.calls.HELD_CALLS_MAX", 3)
+    monkeypatch.setattr("quorate.hosts.agents.activation.outbox.UNCONFIRMED_ITEMS_MAX", 3)
     async with late_confirmations(10) as (_, host, sender, _):
         call = asyncio.ensure_future(sender.send("tell", list(range(40)), 0.1))
         await sleep(DOUBT_S + 1)
@@ -183,7 +183,7 @@ async def test_only_a_limited_number_of_messages_wait(monkeypatch):
 
 @pytest.mark.parametrize("count", [3, 4])
 async def test_the_limit_includes_messages_that_also_wait_for_a_shared_commit(monkeypatch, count):
-    monkeypatch.setattr("quorate.hosts.agents.messaging.calls.HELD_CALLS_MAX", 3)
+    monkeypatch.setattr("quorate.hosts.agents.activation.outbox.UNCONFIRMED_ITEMS_MAX", 3)
     commit = Activation.commit
 
     async def commit_slowly(*args):
@@ -266,11 +266,12 @@ async def test_an_idle_agent_sends_only_if_it_still_exists(
 async def test_tells_from_a_thread_keep_their_order_when_the_confirmation_arrives(monkeypatch):
     has_checked_lease, is_confirmed = threading.Event(), threading.Event()
 
-    class LateGate(calls_module.OutputGate):
-        def __init__(self):
-            super().__init__()
-            has_checked_lease.set()
-            is_confirmed.wait(30)
+    check_lease = Outbox.check_lease
+
+    def check_slowly(outbox):
+        check_lease(outbox)
+        has_checked_lease.set()
+        is_confirmed.wait(30)
 
     def tell_twice():
         receiver.tell.add(1)
@@ -281,7 +282,7 @@ async def test_tells_from_a_thread_keep_their_order_when_the_confirmation_arrive
         activation = host.runtime.agents.parts.activations.live["sender"]
         receiver = activation.agent.agents.get("receiver")
         await sleep(DOUBT_S)
-        monkeypatch.setattr(calls_module, "OutputGate", LateGate)
+        monkeypatch.setattr(Outbox, "check_lease", check_slowly)
         loop = activation.host.context.loop
         # The virtual loop knows no other threads. It is blocked whenever this one runs.
         monkeypatch.setattr(loop, "is_running", lambda: True)
