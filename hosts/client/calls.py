@@ -8,26 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import deque
 from functools import partial
 from itertools import count
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
 from quorate.core import tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError, Unavailable
-from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
-from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.cancellation import renewed
-from quorate.hosts.agents.messaging.guaranteed_tells import (
-    SENT,
-    UNDELIVERED_FIRST_S,
-    UNDELIVERED_MAX_S,
-    RedeliveryLoop,
-)
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
@@ -37,6 +29,13 @@ from quorate.hosts.agents.messaging.proxy_types import (
     StartedRuns,
     is_stoppable,
     taken_out,
+)
+from quorate.hosts.agents.messaging.tell_queues import (
+    SENT,
+    UNDELIVERED_FIRST_S,
+    UNDELIVERED_MAX_S,
+    PendingTell,
+    TellQueues,
 )
 from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.client.connection import log
@@ -52,18 +51,6 @@ from quorate.hosts.model.signatures import Signature
 
 Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""
-
-
-class _PendingTell(NamedTuple):
-    """A guaranteed `tell` that has not been acknowledged yet."""
-
-    method: str
-    body: bytes
-    options: Named
-    retry: Retry
-    carried: tracing.Carried
-    at: float
-    has_own_id: bool
 
 
 class RemoteAsk:
@@ -132,9 +119,14 @@ class RemoteCalls:
             link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor, transport.release
         )
         self.named = self._retries.named
-        self._lines: dict[str, deque[_PendingTell]] = {}
-        """The unacknowledged tells for each agent, in order."""
-        self._redelivery = RedeliveryLoop(self._now, lambda: link.closed, transport, link.timeout_s)
+        self._failures = transport.failures
+        self._queues = TellQueues(
+            transport,
+            self._attempt,
+            self._on_ended,
+            lambda work: self._follow(link.spawn(work)),
+            link.rng.getrandbits(62),
+        )
         self._tell_bytes = self._unlogged_losses = 0
         self._telling: set[asyncio.Future[Any]] = set()
 
@@ -158,6 +150,11 @@ class RemoteCalls:
         call = target, method, args, kwargs, options
         if is_repeated(options):
             return self._retries.ask(target, method, args, kwargs, options)
+        self._queues.send_ahead("", target)
+        return self._ask(call)
+
+    def _ask(self, call: Call) -> RemoteAsk:
+        options = call[4] or {}
         timeout_s = options.get("timeout", self._link.timeout_s)
         # the agent's host may extend the timeout
         lasts = "timeout" not in options or GUARANTEED in options
@@ -166,6 +163,7 @@ class RemoteCalls:
     def ask_pieces(self, *call: *Call) -> RemoteStreamAsk:
         options = call[4] or {}
         wait_s = options.get("timeout", self._link.timeout_s)
+        self._queues.send_ahead("", call[0])
         sent = self._send("agents.stream", call, wait_s, lasts=True)
         return RemoteStreamAsk(*sent, options[STREAM], wait_s)
 
@@ -220,6 +218,7 @@ class RemoteCalls:
         self._link.own_loop.call(partial(self._tell if once else self._hold, call))
 
     def _tell(self, call: Call) -> None:
+        self._queues.send_ahead("", call[0])
         self._follow(self._send("agents.tell", call, TELL_KEPT_S, lasts=True)[0].answer)
 
     def _release(self, size_bytes: int) -> None:
@@ -256,53 +255,33 @@ class RemoteCalls:
             made = f"{self._link.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         retry: Retry = options.get("retry") or RETRY
-        held = _PendingTell(
-            method, body, sent, retry, tracing.capture(), self._now(), "request_id" in options
-        )
-        self._tell_bytes += len(body) + MESSAGE_BYTES
-        line = self._lines.setdefault(target, deque())
-        line.append(held)
-        if len(line) == 1:
-            self._follow(self._link.spawn(self._deliver(target)))
+        carried, has_own_id = tracing.capture(), "request_id" in options
+        tell = PendingTell("", target, method, body, sent, retry, carried, has_own_id)
+        self._tell_bytes += tell.size_bytes
+        self._queues.add(tell)
 
-    async def _deliver(self, target: str) -> None:
-        line = self._lines[target]
-        while line:
-            held = line[0]
-            error = await self._until_acknowledged(target, held)
-            if type(error) is Unsupported:
-                error = await self._until_acknowledged(target, held, is_old=True)
-            if error is not None:
-                text = f"tell {held.method} to agent {target!r} was dead-lettered"
-                self._redelivery.transport.failures.failed("messages", text, error)
-                await self._keep_dead(target, held, error)
-            line.popleft()
-            self._release(len(held.body) + MESSAGE_BYTES)
-        del self._lines[target]
+    def _attempt(self, tell: PendingTell, options: Named) -> AskHandle:
+        call = tell.target, tell.method, *decode_call(tell.body), options
+        with tracing.resumed(tell.carried, ""):
+            return self._ask(call)
 
-    async def _until_acknowledged(
-        self, target: str, held: _PendingTell, *, is_old: bool = False
-    ) -> QuorateError | None:
-        """Deliver a tell with retries. `is_old` omits the options that earlier releases reject."""
+    async def _on_ended(self, tell: PendingTell, error: QuorateError | None) -> None:
+        if error is not None:
+            text = f"tell {tell.method} to agent {tell.target!r} was dead-lettered"
+            self._failures.failed("messages", text, error)
+            await self._keep_dead(tell, error)
+        self._release(tell.size_bytes)
 
-        def send(options: Named) -> AskHandle:
-            if is_old:
-                options = {k: one for k, one in options.items() if k not in (GUARANTEED, RESENT)}
-            with tracing.resumed(held.carried, ""):
-                return self.ask(target, held.method, *decode_call(held.body), options)
-
-        return await self._redelivery.deliver(send, target, held.options, held.retry, held.at)
-
-    async def _keep_dead(self, target: str, held: _PendingTell, error: QuorateError) -> None:
+    async def _keep_dead(self, tell: PendingTell, error: QuorateError) -> None:
         """Hand the message to the cluster's list of dead letters."""
-        link, options = self._link, held.options
+        link, target, options = self._link, tell.target, tell.options
         id_ = f"{link.rng.getrandbits(120):030x}"
-        call = held.method, held.body, options.get("consistency"), retry_fields(held.retry)
+        call = tell.method, tell.body, options.get("consistency"), retry_fields(tell.retry)
         why = writable(str(error)[:WHY_CHARS_MAX])
-        request_id = options["request_id"] if held.has_own_id else ""
+        request_id = options["request_id"] if tell.has_own_id else ""
         for failures in count(1):
             try:
-                with tracing.resumed(held.carried, ""):
+                with tracing.resumed(tell.carried, ""):
                     await link.change(
                         "agents.keep_dead", link.timeout_s, id_, target, call, why, request_id
                     )

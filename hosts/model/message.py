@@ -26,6 +26,9 @@ then has as long again to finish."""
 HELD: Final = "held"
 """The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
 because it arrives in a burst that its sender did not cause."""
+FOLLOWS: Final = "follows"
+"""The option of a guaranteed tell that was sent before the previous one was acknowledged. It is
+that tell's number, or 0 once that tell has been handled."""
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
 

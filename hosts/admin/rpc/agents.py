@@ -11,7 +11,7 @@ from typing import Any, Final, TypedDict
 
 from quorate.core import tracing
 from quorate.core.errors import MailboxFull, UnknownClass, UsageError
-from quorate.core.machine.commands import Policy
+from quorate.core.machine.commands import FOLLOWS_VERSION, Policy
 from quorate.core.old_releases import NO_MESSAGE_OPTION, WITHOUT_NAIVE_TIME, Unsupported
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import Retry
@@ -27,7 +27,7 @@ from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import DISCONNECTED, decode_call
 from quorate.hosts.model.former_names import is_script_alias
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import PATIENT
+from quorate.hosts.model.message import FOLLOWS, PATIENT
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
 
@@ -36,7 +36,7 @@ SECONDS_MAX: Final = 365 * 86_400
 OPTIONS: Final = {
     **{name: CHECKS[name] for name in ("consistency", "priority", "request_id", "on_cancel")},
     **dict.fromkeys(("timeout", "kept_s", "method_s"), CHECKS["timeout"]),
-    **dict.fromkeys(("after", STREAM, GUARANTEED), CHECKS["after"]),
+    **dict.fromkeys(("after", STREAM, GUARANTEED, FOLLOWS), CHECKS["after"]),
     RESENT: CHECKS["request_id"],
 }
 """Validators for the options of one attempt. `method_s` is the method's declared duration."""
@@ -104,6 +104,8 @@ async def ask(call: Call, message: Message) -> tuple[Any, bool]:
     name, method, args, kwargs, options = opened(call, message)
     if options.pop(PATIENT_OPTION, None) is not None:
         options[PATIENT] = True
+    if FOLLOWS in options and call.host.runtime.group.machine.command_version < FOLLOWS_VERSION:
+        raise Unsupported(f"{NO_MESSAGE_OPTION}: {FOLLOWS}")  # an old host would ignore it
     if "timeout" in options:
         options["timeout"] = call.left_s
     sent = call.host.runtime.agents.parts.calls.ask(name, method, args, kwargs, options)

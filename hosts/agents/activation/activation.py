@@ -36,6 +36,7 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
+from quorate.hosts.agents.activation.handled_tells import HandledTells
 from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket_of
 from quorate.hosts.agents.activation.outbox import Outbox
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
@@ -97,6 +98,7 @@ class ActivationHost(MailboxHost, Protocol):
 
     pools: Pools
     crashes: Crashes
+    handled_tells: HandledTells
     lease: HostLease
     is_stopping: bool
     running: dict[Activation, None]
@@ -693,6 +695,8 @@ class Activation:
         if pending is not None and turn.earlier_commit is None:  # it may read only committed state
             await (pending.ended.wait() if turn.shared else pending.flush())
             await self._wait_for_ownership(turn)
+        if message.options is not None:
+            self.host.handled_tells.check(message)
         request_id = None
         if message.options is not None and "request_id" in message.options and not turn.shared:
             request_id, names = str(message.options["request_id"]), method.names if method else ()
@@ -826,6 +830,8 @@ class Activation:
     def _end(self, message: Message, ok: bool, value: object) -> None:
         if self.outbox.items:  # the host's `nudge` may come later than this reply
             self.outbox.drain()
+        if message.options is not None:
+            self.host.handled_tells.on_ended(message, ok, value)
         if self.degraded:
             message.degraded = True
         if not ok:
@@ -937,7 +943,10 @@ class Activation:
             self.brought_up.exception()  # mark it as retrieved, in case nobody awaits it
         if hasattr(self, "state"):
             self.state.close()
-        return waiting + self.mailbox.take_all()
+        waiting += self.mailbox.take_all()
+        for message in waiting:
+            self.host.handled_tells.settle(message)
+        return waiting
 
     async def wait_ended(self) -> None:
         """After `drop`, wait until all tasks of the activation have ended."""

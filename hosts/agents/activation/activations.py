@@ -29,6 +29,7 @@ from quorate.core.tasks import end_tasks, resolve, start_task
 from quorate.core.time_slicing import in_slices
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
+from quorate.hosts.agents.activation.handled_tells import HandledTells
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.model.failed_starts import reason_of
@@ -93,6 +94,7 @@ class Activations:
     def __post_init__(self) -> None:
         self.now = self.context.group.clock.monotonic
         self.gate = TurnGate(self.context.loop, self.now)
+        self.handled_tells = HandledTells()
         self.mailboxes = LineStatistics()
         has_threads = isinstance(self.context.group.clock, SystemClock)  # the simulator has none
         self.pools = Pools(self.context.loop, self.now, self.classes.pools, has_threads)

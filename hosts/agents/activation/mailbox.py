@@ -21,7 +21,7 @@ from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.envelope import MAILBOX_IS_FULL
-from quorate.hosts.model.message import HELD, PATIENT, WAITING_BYTES_MAX, Message
+from quorate.hosts.model.message import FOLLOWS, HELD, PATIENT, WAITING_BYTES_MAX, Message
 from quorate.hosts.model.turn import Turn
 
 STANDING_S: Final = 0.05
@@ -41,6 +41,10 @@ def deadline_of(message: Message) -> float:
 def ticket_of(message: Message) -> Ticket:
     """Return the ticket of a message. Each method and priority is a source of its own."""
     return Ticket((message.method, rank_of(message)), message.came_at, deadline_of(message))
+
+
+def _is_follower(message: Message) -> bool:
+    return FOLLOWS in (message.options or ())
 
 
 class MailboxHost(Protocol):
@@ -76,6 +80,7 @@ class Mailbox:
     """The messages that wait for one activation."""
 
     __slots__ = (
+        "_followers",
         "_overflow_bytes",
         "_owner",
         "_recount_at",
@@ -92,6 +97,9 @@ class Mailbox:
         self.backlog: Admission | None = None
         self._overflow_bytes = 0
         """The size of the messages beyond `capacity`, including withdrawn ones until a recount."""
+        self._followers = 0
+        """The guaranteed tells that are here only to stay ahead of a later message. They would
+        otherwise wait at their sender, so they take no room in a bounded mailbox."""
         self._recount_at = 0.0
         self._was_full = False
         """Whether a message has found the mailbox full since it was last empty."""
@@ -126,12 +134,14 @@ class Mailbox:
             self.queue = PriorityMailbox(self.queue)  # until the mailbox is next empty
         self.queue.append(message)
         self._overflow_bytes += overflow_bytes
+        if message.options is not None:
+            self._followers += FOLLOWS in message.options
         return True
 
     def pop(self, now: float) -> Message:
         """Remove and return the next message. It has ended if its turn has come too late."""
         message = self.queue.popleft()
-        if message.notice or self._overflow_bytes:
+        if message.notice or self._overflow_bytes or self._followers:
             self._release(message)
         if message.ended or (now > message.deadline and self.expire(message, now)):
             return message
@@ -157,6 +167,7 @@ class Mailbox:
         if message.notice is not None:
             (notice, bucket), message.notice = message.notice, None
             bucket.pop(notice, None)
+        self._followers -= _is_follower(message)
         if self._overflow_bytes:
             self._overflow_bytes = max(0, self._overflow_bytes - message.size_bytes())
 
@@ -224,7 +235,10 @@ class Mailbox:
         if len(self.queue) < self.capacity:
             return 0
         self._was_full = True
-        if is_limited and message.kind != "call" and HELD not in (message.options or ()):
+        is_exempt = (
+            message.kind == "call" or HELD in (message.options or ()) or _is_follower(message)
+        )
+        if is_limited and not is_exempt and len(self.queue) - self._followers >= self.capacity:
             raise self.refuse(f"mailbox_messages_max is {self.capacity}")
         # An ask of this host would take the same memory if it waited anywhere else.
         if self._overflow_bytes >= WAITING_BYTES_MAX and (message.origin or message.kind == "tell"):
@@ -243,6 +257,7 @@ class Mailbox:
         self.queue.clear()
         for message in waiting:
             self.queue.append(message)
+        self._followers = sum(map(_is_follower, waiting))
         self._overflow_bytes = sum(message.size_bytes() for message in waiting[self.capacity :])
 
     def refuse(self, limit: str, kind: type[MailboxFull] = MailboxFull) -> MailboxFull:

@@ -18,7 +18,7 @@ from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
 from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
 from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import Message
+from quorate.hosts.model.message import FOLLOWS, Message
 from quorate.hosts.model.turn import ENDED, HELD, RETURNED, Turn
 from quorate.hosts.user_code.failures import as_agent_error
 
@@ -59,7 +59,8 @@ class CommitSharing:
             return False
         options = message.options or {}
         is_repeat = self.pending and options.get("request_id", "") in self.pending.request_ids
-        return not (is_repeat or STREAM in options or RESENT in options or self._owner.degraded)
+        is_special = STREAM in options or RESENT in options or FOLLOWS in options
+        return not (is_repeat or is_special or self._owner.degraded)
 
     def hurry(self) -> None:
         """Start the pending commit now, because something waits for it."""

@@ -101,7 +101,8 @@ class Calls:
         canceller = self.canceller = CallCanceller(context, parts, self._pending)
         self.put_off, self.stop_turn = canceller.put_off, canceller.stop_turn
         self.tell_host_of = canceller.tell_host_of
-        self.guaranteed = GuaranteedSender(context, parts, self.ask)
+        self.guaranteed = GuaranteedSender(context, parts, self.ask, self.router.last_id)
+        self._tell_queues = self.guaranteed.queues
         self.interceptor = interceptor
         self.runs: StartedRuns
         self.dispatch, self.forget = self.router.dispatch, self.router.forget
@@ -119,8 +120,8 @@ class Calls:
     ) -> AskHandle:
         """Send an ask, with retries if the options request them. Its `future` gets the reply.
 
-        `sender` overrides the current turn as the sender. Raises `UsageError`, `Overloaded`,
-        `Stopped`.
+        `sender` is given only for the attempts of a guaranteed tell. Raises `UsageError`,
+        `Overloaded`, `Stopped`.
         """
         if method in self._checked:
             method = self._methods.check(target, method, args, kwargs, options)
@@ -132,6 +133,7 @@ class Calls:
         message = self._make("ask", target, method, args, kwargs, options)
         if sender is not None:
             message.sender = sender
+            message.is_queued_tell = True
         self.asks += 1
         message.future = future
         timeout_s = self._timeout_s
@@ -268,6 +270,9 @@ class Calls:
         if turn is not None and self._hold(message, turn):
             return
         target = message.target
+        if self._tell_queues and not message.is_queued_tell:
+            assert message.sender is not None
+            self.guaranteed.send_ahead(message.sender.name, target)
         activation = self._live.get(target)
         if (
             activation is not None

@@ -2,53 +2,42 @@
 
 An `exactly_once` tell from a turn that may write is a row in that turn's commit. The Raft group
 keeps it until the receiving turn commits (see `reminders/durable_messages.py`). All other
-guaranteed tells wait in this host's memory, and are resent until the agent acknowledges them. They
-are lost if this host dies.
-
-Invariants: only one message from a sender to an agent is in flight at a time, so messages stay in
-order.
+guaranteed tells wait in this host's memory, and are resent until the agent acknowledges them (see
+`tell_queues.py`). They are lost if this host dies.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec, tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import (
-    AgentNotFound,
     Fenced,
     NoQuorum,
-    OutcomeUnknown,
     Overloaded,
     QuorateError,
-    RunStarted,
     Stopped,
-    StorageFull,
-    UnknownClass,
 )
 from quorate.core.group.task_set import TaskSet
-from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
+from quorate.core.machine.commands import FOLLOWS_VERSION
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.core.retry import Retry, backoff_s
-from quorate.core.retry_policy import after_failure
+from quorate.core.retry import Retry
 from quorate.hosts.agents.activation.activation import activation_of
-from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
 from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, taken_out
+from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
     DEAD,
-    NOBODY_S,
     RETRY,
     DurableMessage,
     dead_key,
@@ -66,100 +55,6 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
-
-
-# --------------------------------------------------------------------------------------------------
-# Sends one guaranteed tell of a host or a client until it is acknowledged or has failed.
-
-UNDELIVERED_FIRST_S: Final = 0.05
-UNDELIVERED_MAX_S: Final = 5.0
-ANSWER_MAX_S: Final = 600.0
-"""The longest wait for a host of an earlier release, which does not extend deadlines."""
-
-
-class RedeliveryLoop(NamedTuple):
-    """The retry loop of one host or client."""
-
-    now: Callable[[], float]
-    stopped: Callable[[], bool]
-    transport: GroupTransport
-    timeout_s: float
-
-    async def deliver(
-        self,
-        send: Callable[[dict[str, Any]], AskHandle],
-        target: str,
-        options: dict[str, Any],
-        retry: Retry,
-        sent_at: float,
-    ) -> QuorateError | None:
-        """Deliver a message.
-
-        Args:
-            send: Sends the message once, as an ask with the given options.
-            target: The name of the agent.
-            options: The options of each ask.
-            retry: The policy for errors of the method.
-            sent_at: When the program sent the message, by `now`.
-
-        Returns:
-            The error that makes the message a dead letter. None if it was handled, or if the
-            sender is stopping.
-        """
-        what = f"the delivery of messages to agent {target!r}"
-        options = {**options, GUARANTEED: 1}
-        failures = undelivered = 0
-        error_log, jitter = self.transport.error_log, self.transport.rng.random
-        while not self.stopped():
-            attempt_at = self.now()
-            try:
-                answer = send(options).future
-                assert answer is not None
-                with suppress(RunStarted):  # it has arrived
-                    await answer
-                break
-            except QuorateError as error:
-                is_missing = isinstance(error, AgentNotFound | UnknownClass)
-                if was_attempt(error):
-                    error_log.succeeded(what)
-                    undelivered = 0
-                    failures, wait_s = after_failure(error, failures, retry, jitter())
-                    self.transport.failures.attempt_failed(f"a tell to agent {target!r}", error)
-                elif is_missing and self.now() - sent_at >= NOBODY_S:
-                    wait_s = None
-                else:
-                    error_log.ended(what, error)
-                    undelivered += 1
-                    wait_s = backoff_s(undelivered, UNDELIVERED_FIRST_S, UNDELIVERED_MAX_S)
-                    waited_s = self.now() - attempt_at
-                    if isinstance(error, OutcomeUnknown):
-                        options = self._with_more_time(options, waited_s)
-                        if RESENT not in options:
-                            options = {**options, RESENT: jitter().hex()}
-                if wait_s is None:
-                    error_log.succeeded(what)
-                    return error
-                if isinstance(error, StorageFull):
-                    await self._wait_for_space()
-            await asyncio.sleep(wait_s)
-        error_log.succeeded(what)
-        return None
-
-    async def _wait_for_space(self) -> None:
-        """Wait until a put is accepted. It is in the branch that never runs, so nothing changes."""
-        probe = commands.txn([], [], [commands.put("probe", b"")])
-        with suppress(QuorateError):
-            while not self.stopped():
-                with suppress(StorageFull):
-                    await self.transport.propose(probe, MESSAGE_BYTES, self.timeout_s)
-                    return
-                await asyncio.sleep(UNDELIVERED_MAX_S)
-
-    def _with_more_time(self, options: dict[str, Any], waited_s: float) -> dict[str, Any]:
-        """If the deadline passed, the method may be slow and run on a host without keepalives."""
-        if not 0.9 * options.get("timeout", self.timeout_s) <= waited_s < ANSWER_MAX_S:
-            return options
-        return {**options, "timeout": min(ANSWER_MAX_S, 2 * waited_s)}
 
 
 # --------------------------------------------------------------------------------------------------
@@ -206,8 +101,6 @@ class Keepalive:
 # --------------------------------------------------------------------------------------------------
 # Tells with at-least-once or exactly-once delivery.
 
-SENT: Final = ("consistency", "priority", "timeout")
-"""The options that are sent with each attempt."""
 LINE_BYTES_MAX: Final = 64 << 20
 """The approximate limit on the stored messages from one agent to another."""
 STORED_BYTES_MAX: Final = 512 << 10
@@ -220,16 +113,6 @@ LINES_KNOWN_MAX: Final = 10_000
 PAGE_ROWS: Final = 16
 
 
-class _PendingTell(NamedTuple):
-    target: str
-    method: str
-    body: bytes
-    options: dict[str, Any]
-    sender: str
-    retry: Retry
-    sent_at: float = 0.0
-
-
 async def start_recipient(context: AgentContext, starts: Starts) -> None:
     """Start the agent of a stored message. If that fails, the message waits for another starter."""
     now, timeout_s = context.group.clock.monotonic, context.settings.timeout_s
@@ -240,7 +123,9 @@ async def start_recipient(context: AgentContext, starts: Starts) -> None:
 class GuaranteedSender:
     """The guaranteed tells that one host sends."""
 
-    def __init__(self, context: AgentContext, parts: AgentParts, ask: Ask) -> None:
+    def __init__(
+        self, context: AgentContext, parts: AgentParts, ask: Ask, first_number: int
+    ) -> None:
         self._context = context
         self._group = context.group
         self._directory = parts.directory
@@ -249,13 +134,13 @@ class GuaranteedSender:
         self._number = 0
         self._room: dict[str, tuple[int, float]] = {}
         """Stored queue -> (the bytes that it can still take, the earliest time of its next scan)"""
-        self._lines: dict[tuple[str, str], deque[_PendingTell]] = {}
-        """(sender, target) -> the unacknowledged messages, in order."""
         self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
+        self._queues = TellQueues(
+            self._group, self._attempt, self._on_ended, self._tasks.spawn, first_number
+        )
+        self.queues = self._queues.queues
         self._waiting = self._waiting_bytes = 0
         self._stopped = False
-        now, timeout_s = self._group.clock.monotonic, context.settings.timeout_s
-        self._redelivery = RedeliveryLoop(now, lambda: self._stopped, self._group, timeout_s)
 
     def tell(
         self,
@@ -289,14 +174,14 @@ class GuaranteedSender:
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
-        letter = _PendingTell(target, method, body, sent, sender, retry)
+        tell = PendingTell(sender, target, method, body, sent, retry)
         if turn is None or not _must_wait(turn, self._context.loop):
-            self._put(letter)
+            self._put(tell)
             return
         activation = activation_of(turn)
         activation.sharing.hurry()  # the turn must not join a commit that could drop this message
-        self._count_in(letter)
-        activation.outbox.put(turn, partial(self._release, letter))
+        self._count_in(tell)
+        activation.outbox.put(turn, partial(self._release, tell))
 
     # --- with the turn's commit -------------------------------------------------------------------
 
@@ -336,15 +221,7 @@ class GuaranteedSender:
         """Start the receiving agent if the sending turn has committed."""
         buffer: Any = turn.buffer
         if buffer is not None and buffer.receipt.committed and not self._stopped:
-            self._spawn(start_recipient(self._context, starts), "start message recipients")
-
-    def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Start a task outside any turn."""
-        outside = current_turn.set(None)
-        try:
-            self._tasks.spawn(work).set_name(name)
-        finally:
-            current_turn.reset(outside)
+            Context().run(self._tasks.spawn, start_recipient(self._context, starts))
 
     def _reserve(self, line: str, size_bytes: int) -> bool:
         """Take room in a stored queue, or return False. It is scanned only when it may be full."""
@@ -361,72 +238,61 @@ class GuaranteedSender:
 
     # --- until it is acknowledged -----------------------------------------------------------------
 
-    def _put(self, letter: _PendingTell) -> None:
-        self._count_in(letter)
-        self._release(letter, None)
+    def _put(self, tell: PendingTell) -> None:
+        self._count_in(tell)
+        self._release(tell, None)
 
-    def _count_in(self, letter: _PendingTell) -> None:
+    def _count_in(self, tell: PendingTell) -> None:
+        """Charge a tell to this host's memory. Raises `Overloaded`, `Stopped`."""
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         if self._waiting_bytes >= WAITING_BYTES_MAX:
             raise Overloaded(
-                f"agent {letter.target!r}, {letter.method}: this host already has "
+                f"agent {tell.target!r}, {tell.method}: this host already has "
                 f"{self._waiting_bytes} bytes of unacknowledged messages; the message was not sent",
                 retry_after=FULL_RETRY_AFTER_S,
             )
         self._waiting += 1
-        self._waiting_bytes += len(letter.body) + MESSAGE_BYTES
+        self._waiting_bytes += tell.size_bytes
 
-    def _count_out(self, letter: _PendingTell, error: QuorateError | None) -> None:
+    def _count_out(self, tell: PendingTell, error: QuorateError | None) -> None:
+        """Forget a tell, or keep it as a dead letter if it has an error."""
         self._waiting -= 1
-        self._waiting_bytes -= len(letter.body) + MESSAGE_BYTES
+        self._waiting_bytes -= tell.size_bytes
         if error is not None:
-            who = letter.sender or f"host {self._context.host_id}"
-            id_ = self._keep_dead(letter, who, str(error))
-            text = f"tell {letter.method} to agent {letter.target!r} was dead-lettered as {id_}"
+            id_ = self._keep_dead(tell, tell.sender or f"host {self._context.host_id}", str(error))
+            text = f"tell {tell.method} to agent {tell.target!r} was dead-lettered as {id_}"
             self._group.failures.failed("messages", text, error)
 
-    def _release(self, letter: _PendingTell, error: QuorateError | None) -> None:
+    async def _on_ended(self, tell: PendingTell, error: QuorateError | None) -> None:
+        self._count_out(tell, error)
+
+    def _release(self, tell: PendingTell, error: QuorateError | None) -> None:
+        """Queue a tell that leaves its sender's outbox, or give it up."""
         if self._stopped:
             return
-        if error is not None:
-            self._count_out(letter, error)
-            return
-        letter = letter._replace(sent_at=self._group.clock.monotonic())
-        key = (letter.sender, letter.target)
-        line = self._lines.get(key)
-        if line is not None:
-            line.append(letter)
-            return
-        self._lines[key] = deque((letter,))
-        self._spawn(self._send(key), f"deliver to {letter.target}")
+        if error is None:
+            self._queues.add(tell)
+        else:
+            self._count_out(tell, error)
 
-    async def _send(self, key: tuple[str, str]) -> None:
-        """Deliver the messages of one queue, one at a time."""
-        tracing.clear()  # each message has its own trace context
-        line = self._lines[key]
-        while line:
-            error = await self._until_acknowledged(line[0])
-            self._count_out(line.popleft(), error)
-        del self._lines[key]
+    def send_ahead(self, sender: str, target: str) -> None:
+        """See `TellQueues.send_ahead`. A host of an earlier release would not keep their order."""
+        if self._group.machine.command_version >= FOLLOWS_VERSION:
+            self._queues.send_ahead(sender, target)
 
-    async def _until_acknowledged(self, letter: _PendingTell) -> QuorateError | None:
-        def send(options: dict[str, Any]) -> AskHandle:
-            call = letter.target, letter.method, *wire.decode_call(letter.body)
-            return self._ask(*call, options, self._sender(letter.sender))
-
-        return await self._redelivery.deliver(
-            send, letter.target, letter.options, letter.retry, letter.sent_at
-        )
+    def _attempt(self, tell: PendingTell, options: dict[str, Any]) -> AskHandle:
+        args, kwargs = wire.decode_call(tell.body)
+        return self._ask(tell.target, tell.method, args, kwargs, options, self._sender(tell.sender))
 
     def _sender(self, name: str) -> Sender:
         """Return the sender with its current epoch, because it may have moved."""
         record = self._directory.peek(name) if name else None
         return Sender(self._context.host_id, name, 0 if record is None else record.epoch)
 
-    def _keep_dead(self, letter: _PendingTell, who: str, why: str) -> str:
-        dead = DeadLetter(self._group.clock.wall(), letter.target, letter.method, "tell", who, why)
-        return self._dead_letters.keep(dead, letter.body, partial(self._put, letter))
+    def _keep_dead(self, tell: PendingTell, who: str, why: str) -> str:
+        dead = DeadLetter(self._group.clock.wall(), tell.target, tell.method, "tell", who, why)
+        return self._dead_letters.keep(dead, tell.body, partial(self._put, tell))
 
     async def keep_for_client(
         self, target: str, durable: DurableMessage, id_: str, request_id: str
@@ -451,8 +317,8 @@ class GuaranteedSender:
             retry = Retry(
                 durable.tries, delay=durable.delay_ms / 1000, delay_max=durable.delay_max_ms / 1000
             )
-            letter = _PendingTell(target, durable.method, durable.body, options, "", retry)
-            self._keep_dead(letter, durable.sender, durable.why)
+            tell = PendingTell("", target, durable.method, durable.body, options, retry)
+            self._keep_dead(tell, durable.sender, durable.why)
             return
         key = f"{target}*client*{letter_id(id_)}"
         command = commands.txn(

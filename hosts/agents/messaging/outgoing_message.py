@@ -64,6 +64,7 @@ class OutgoingMessage(Message):
         "bucket",
         "caller",
         "held_in",
+        "is_queued_tell",
         "known",
         "peer",
         "route",
@@ -90,6 +91,8 @@ class OutgoingMessage(Message):
         self.held_in: Turn | None = None
         """The turn that sent it, for as long as it waits in that agent's outbox."""
         self.was_held = False
+        self.is_queued_tell = False
+        """Whether it is an attempt of a guaranteed tell."""
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.known: ProxyTypeInfo | None = None

@@ -1,0 +1,43 @@
+"""`HandledTells`: keeps guaranteed tells in order when several are in a mailbox at once."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Final
+
+from quorate.core.errors import NotCommitted, RunStarted
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED
+from quorate.hosts.model.message import FOLLOWS, Message
+
+KNOWN_TELLS_MAX: Final = 10_000
+"""A tell whose predecessor has been forgotten is refused, and its sender repeats it."""
+
+
+class HandledTells:
+    """The numbers of the guaranteed tells that one host's agents have handled last."""
+
+    def __init__(self) -> None:
+        self._numbers: OrderedDict[int, None] = OrderedDict()
+
+    def on_ended(self, message: Message, ok: bool, value: object) -> None:
+        """Record the outcome of any message."""
+        number = (message.options or {}).get(GUARANTEED)
+        if number and (ok or isinstance(value, RunStarted)):
+            self._numbers[number] = None
+            if len(self._numbers) > KNOWN_TELLS_MAX:
+                self._numbers.popitem(last=False)
+
+    def settle(self, message: Message) -> bool:
+        """Return whether a message follows no unhandled tell, and if so record that in it.
+
+        It can then be forwarded to a host that has never seen its predecessor.
+        """
+        options = message.options or {}
+        if options.get(FOLLOWS) in self._numbers:
+            options = message.options = {**options, FOLLOWS: 0}
+        return not options.get(FOLLOWS)
+
+    def check(self, message: Message) -> None:
+        """Raise `NotCommitted` if the turn of a message would overtake an earlier tell."""
+        if not self.settle(message):
+            raise NotCommitted(f"{message.method}: an earlier tell has not been handled yet")
