@@ -84,6 +84,12 @@ async def wait_for_earlier_turns() -> None:
         await gate.enter()
 
 
+def forget_earlier_turns() -> None:
+    """Let the calls of the current task pass the `OutputGate` that it has inherited, if any."""
+    if not isinstance(call_context.get(), BackgroundWork):
+        call_context.set(None)
+
+
 async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
     """Await a call. In background work, repeat it while it is refused for overload or space.
 

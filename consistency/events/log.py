@@ -18,6 +18,7 @@ from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.levels import PlainLevel, ReadLevel
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
+from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import UsageError
 from quorate.core.group.watch import as_type
@@ -177,6 +178,7 @@ class EventLog:
             Unavailable: The append was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
+        refuse_if_replaced()
         if request_id is not None or retry is not None:
             once = self._storage.group.once
             name = once.name(request_id if event_id is None else event_id, retry)

@@ -34,6 +34,7 @@ from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.visible_state import siblings_error
 from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
+from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NotFound, UsageError, WrongType
 from quorate.core.pagination import Pages, paged
@@ -138,6 +139,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         """
         if call_context.get():
             return await resend(self.put, key, value, **options)
+        if acting_instance.get():
+            refuse_if_replaced()
         check_key(key)
         data = codec.encode_value(value)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
@@ -323,6 +326,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         """
         if call_context.get():
             return await resend(self.operate, key, kind, op, args, **options)
+        refuse_if_replaced()
         check_key(key)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._crdt_level
@@ -601,6 +605,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
     async def _write(self, key: str, options: Any, write: Write, *, crdt: bool = False) -> Receipt:
         """Make an update. If the store's deletion comes first, make it in the successor."""
+        refuse_if_replaced()
         while True:
             options, core = await self._ready(options), self._core
             asked = wanted(core, self._defaults, key, options, crdt=crdt)

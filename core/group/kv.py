@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Literal, overload
 
 from quorate.core import codec, typed
+from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import UsageError, WrongType
 from quorate.core.group import large_values, shared_updates
@@ -146,6 +147,8 @@ class KV:
         encoded = codec.encode_value(value)
         is_plain = request_id is None and retry is None and ttl is None
         if is_plain and type(lease) is int and len(encoded) <= large_values.INLINE_BYTES_MAX:
+            if acting_instance.get():
+                self._check_writer()
             index, term, answer = await self._group.propose(
                 commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
             )
@@ -202,8 +205,14 @@ class KV:
         self._group.once.name(change.get("request_id"), None)
         return await self._group.large.prepare(command, change.get("timeout"), retry)
 
+    def _check_writer(self) -> None:
+        """Refuse a replaced agent, but not quorate's own work that has inherited its context."""
+        if not is_reserved(self._ns):
+            refuse_if_replaced()
+
     def _proposer(self, key: str, value_bytes: int = 0) -> Callable[..., Awaitable[Applied]]:
         """Return a function that proposes a command on a key, given its `WriteKeywords`."""
+        self._check_writer()
         scope = f"kv\0{self._ns}\0{key}"
         return partial(self._group.once.propose, scope, size_bytes=len(key) + value_bytes)
 
@@ -457,6 +466,7 @@ class KV:
         return int(done.value)
 
     def _target(self, key: str, ttl: float | None) -> UpdateTarget:
+        self._check_writer()
         return UpdateTarget(self._ns, check_text(key), 0 if ttl is None else check_ttl(ttl, 0))
 
     def sequence(self, key: str, *, block: int = 100) -> Numbers:
@@ -509,6 +519,7 @@ class KV:
             Unavailable: The cluster did not confirm the transaction. See the error's `outcome`.
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
+        self._check_writer()
         size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command):
             options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)

@@ -146,6 +146,8 @@ class AgentComponents:
             on_corrupt=lambda activation, error: self.health_monitor.on_error(activation, error),
             on_rebound=self._on_rebound,
             on_asked=lambda activation, message: self.deadlines.agree(activation, message),
+            take_stored_tell=lambda *args: self.durable_messages.take_earlier(*args),
+            before_stop=lambda activation: self.calls.guaranteed.before_stop(activation),
             stand_in=lambda record: self.minority.activation_for(record),
         )
 

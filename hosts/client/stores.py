@@ -19,6 +19,7 @@ from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past, check_shape
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core import typed
+from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import (
     ForgedToken,
@@ -143,6 +144,7 @@ class RemoteStore(Store):
         return await in_session(session, send, self._transport.seconds(timeout_s))
 
     async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
+        refuse_if_replaced()
         again = {name: options.pop(name, None) for name in ("request_id", "retry")}
 
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:

@@ -11,6 +11,7 @@ from typing import Any, cast
 
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import tracing, typed
+from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import Compacted
 from quorate.core.retry import Retry
@@ -52,6 +53,7 @@ class RemoteTopic(Topic[Any]):
 
     @resends_refusals
     async def publish(self, subject: str, value: Any, **update: Any) -> Receipt:
+        refuse_if_replaced()
         message = (subject, rows.encode_value(self.name, value, self._kind), tracing.capture())
         session, timeout_s = update.pop("session", None), update.pop("timeout", None)
         again = {name: update.pop(name, None) for name in ("request_id", "retry")}

@@ -14,6 +14,7 @@ from functools import cache
 from typing import Any
 
 from quorate.core import tracing
+from quorate.core.acting_instance import acting_instance
 from quorate.core.background_calls import call_context
 from quorate.hosts.model.durable import request_id
 
@@ -28,6 +29,7 @@ def belong_to(activation: Any) -> None:
         request_id.set("")
     if call_context.get():
         call_context.set(None)
+    acting_instance.set(activation)
     _acting.set((activation.name, activation.host_id))
 
 

@@ -29,6 +29,9 @@ because it arrives in a burst that its sender did not cause."""
 FOLLOWS: Final = "follows"
 """The option of a guaranteed tell that was sent before the previous one was acknowledged. It is
 that tell's number, or 0 once that tell has been handled."""
+BEHIND: Final = "behind"
+"""The option of a message that must not overtake its sender's stored tells. It is the key of the
+last one, and the log index at which a host has that. An `on_down` notice has the sender's name."""
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
 

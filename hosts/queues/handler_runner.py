@@ -14,6 +14,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, Final, NamedTuple
 
 from quorate.core import retry_policy, tracing, typed
+from quorate.core.acting_instance import acting_instance
 from quorate.core.background_calls import begin_background
 from quorate.core.error_logging import Cause
 from quorate.core.errors import JobLost, NotFound, QuorateError, StorageFull, Timeout, UsageError
@@ -344,6 +345,7 @@ class Worker:
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
+        acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
         begin_background(self._ref.transport.rng, timeout_s)
         try:
             is_traced = job.carried or tracing.in_use()

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpack
 
 from quorate.core import tracing, typed
+from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context
 from quorate.core.errors import (
     NotFound,
@@ -188,6 +189,8 @@ class Queue(Generic[V]):
         return await put(change)
 
     async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[V]:
+        if acting_instance.get():
+            refuse_if_replaced()
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._ref.stored(data, change)
 
@@ -271,6 +274,7 @@ class Queue(Generic[V]):
     async def _put_many(
         self, values: list[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[Job[V]]:
+        refuse_if_replaced()
         named = change["request_id"] = self._id(change.get("request_id"))
         jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)

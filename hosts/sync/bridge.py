@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from asyncio.events import _get_running_loop
 from collections.abc import Awaitable, Callable
 from concurrent.futures import CancelledError, Future
 from contextlib import AbstractAsyncContextManager, suppress
@@ -18,6 +19,7 @@ from contextvars import ContextVar
 from copy import copy
 from typing import Any, Final, TypeVar
 
+from quorate.core.background_calls import forget_earlier_turns, wait_for_earlier_turns
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
 from quorate.core.tasks import shield, start_task
 from quorate.hosts.sync.threads import start_loop
@@ -73,10 +75,13 @@ class Bridge:
         """Return the result of `begin()`, run on the loop with the caller's context variables."""
         self.check_thread()
         blocks = [one for one in _blocks.get() if in_blocks and one.bridge is self and one.open]
+        # A caller that blocks its own loop would keep the commit of earlier turns from ending.
+        may_wait = _get_running_loop() is None
         with self._lock:
             if self.closed:
                 raise Stopped("the client or host is closed")
-            future = asyncio.run_coroutine_threadsafe(_inside(blocks, begin), self._loop)
+            work = _inside(blocks, begin, may_wait=may_wait)
+            future = asyncio.run_coroutine_threadsafe(work, self._loop)
             self._waiting.add(future)
         try:
             value, error = self._thread.result(future)
@@ -108,7 +113,7 @@ class Bridge:
 
 
 async def _inside(
-    blocks: list[Block], begin: Callable[[], Awaitable[Any]]
+    blocks: list[Block], begin: Callable[[], Awaitable[Any]], *, may_wait: bool
 ) -> tuple[Any, BaseException | None]:
     """Return (result, error): futures alter some errors, and `SystemExit` would end the loop."""
     task = asyncio.current_task()
@@ -118,6 +123,9 @@ async def _inside(
     for block in blocks:
         block.calls.add(task)
     try:
+        if may_wait:
+            await wait_for_earlier_turns()
+        forget_earlier_turns()
         return await begin(), None
     except asyncio.CancelledError:
         if not (lost := _loss(blocks)):

@@ -14,7 +14,8 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import typed
-from quorate.core.background_calls import call_context, resend
+from quorate.core.acting_instance import refuse_if_replaced
+from quorate.core.background_calls import call_context, resend, wait_for_earlier_turns
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
 from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
@@ -113,6 +114,7 @@ class Topic(Generic[T]):
         """
         if call_context.get():
             return await resend(self.publish, subject, value, **update)
+        refuse_if_replaced()
         if self.name == rows.OWN_TOPIC:
             raise UsageError(
                 f"the topic {self.name!r} is reserved for the cluster's own events: publish on "
@@ -359,6 +361,7 @@ class TopicWatch(PublicApi, Generic[T]):
         Raises:
             Unavailable: No majority recorded the acknowledgement in time.
         """
+        await wait_for_earlier_turns()
         await self.reader.done()
 
     async def fail(self, error: BaseException) -> None:
@@ -373,6 +376,7 @@ class TopicWatch(PublicApi, Generic[T]):
         """
         if not isinstance(error, BaseException):  # pyright: ignore[reportUnnecessaryIsInstance]
             raise UsageError(f"fail() takes an exception, not {error!r:.60}")
+        await wait_for_earlier_turns()
         await self._member("fail").fail(error)
 
     async def work(self, fn: Callable[[Message[T]], Any]) -> None:
@@ -406,6 +410,8 @@ class TopicWatch(PublicApi, Generic[T]):
         return of_loop
 
     async def __anext__(self) -> Message[T]:
+        if call_context.get():  # this may acknowledge the previous message
+            await wait_for_earlier_turns()
         row = await self.reader.next()
         try:
             return row.message(self._kind)

@@ -51,6 +51,7 @@ RANKS = {
     "core/retry": 0.5,  # the links use its backoff
     "core/retry_policy": 1,
     "core/background_calls": 1,
+    "core/acting_instance": 1,
     "core/sorted_names": 0,
     "core/typed": 0,
     "core/machine": 1,

@@ -8,6 +8,7 @@ from quorate.core import codec
 from quorate.core.machine.agents.agent_rows import (
     DOWN,
     REMINDER,
+    WATCHER,
     AgentRows,
     decode,
     number,
@@ -98,6 +99,12 @@ class AgentReads:
         return [
             AgentDown(watcher, int.from_bytes(seq, "big"), *codec.loads(data)) for seq, data in rows
         ]
+
+    def watchers_of(self, name: str) -> list[str]:
+        """Return the names of the agents that monitor this one."""
+        life = self._agent_rows.incarnation_of(name)
+        rows = self._agent_rows.rows(life, WATCHER, b"", READ_RECORDS) if life else ()
+        return [watcher.decode() for watcher, _ in rows]
 
     def reminders(self, name: str) -> list[Reminder]:
         """Return the agent's reminders, ordered by ID."""

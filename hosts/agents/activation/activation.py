@@ -765,6 +765,10 @@ class Activation:
                 "majority; the turn was rolled back"
             )
         until = await self._wait_for_ownership(turn)
+        if turn.before_commit is not None:
+            for wait_for_arrival in turn.before_commit.values():
+                await wait_for_arrival()
+            await self._wait_for_ownership(turn)
         buffer = self.state.begin(turn)
         turn.advance(COMMITTING)
         began = self.host.now()

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.acting_instance import acting_instance
 from quorate.core.admission import LineStatistics
 from quorate.core.clock import SystemClock
 from quorate.core.errors import (
@@ -70,6 +71,7 @@ class Activations:
     `on_dead` records an unhandled tell. `reroute(name, message)` sends back
     a message that did not start here. `on_failed(activation, error)` reports a failed
     activation. `on_rebound(activation, record)` reports a later binding to any host.
+    `before_stop` lets the messages of an agent that stops itself reach its watchers.
     `stand_in(record)` returns the temporary instance to use without a majority. For the others,
     see `ActivationHost`.
     """
@@ -89,6 +91,8 @@ class Activations:
     on_corrupt: Callable[[Activation, QuorateError], None]
     on_rebound: Callable[[Activation, AgentRecord], None]
     on_asked: Callable[[Activation, Message], bool]
+    take_stored_tell: Callable[[Activation, Message], Message | None]
+    before_stop: Callable[[Activation], Awaitable[None]]
     stand_in: Callable[[AgentRecord], Activation | None]
 
     def __post_init__(self) -> None:
@@ -313,6 +317,7 @@ class Activations:
         await activation.wait_ended()
         if "on_stop" in activation.cls.overrides:
             belong_to(activation)
+            acting_instance.set(None)  # it may clean up, even if a successor has the name
             try:
                 async with asyncio.timeout(ON_STOP_TIMEOUT_S):
                     await call_in_task(activation.agent.on_stop, reason)
@@ -336,7 +341,11 @@ class Activations:
         activation.become(LifecycleEvent.STOPS)
         if not activation.anonymous:
             self.send_back(activation.name, activation.mailbox.take_all())
-        self._spawn(self._stop_binding(activation, reason))
+        self._spawn(self._stop_itself(activation, reason))
+
+    async def _stop_itself(self, activation: Activation, reason: str) -> None:
+        await self.before_stop(activation)
+        await self._stop_binding(activation, reason)
 
     def lose(self, activation: Activation, happening: LifecycleEvent = LifecycleEvent.LOST) -> None:
         """End an activation that this host no longer owns, and reroute its waiting messages."""

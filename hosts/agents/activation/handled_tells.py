@@ -14,7 +14,7 @@ KNOWN_TELLS_MAX: Final = 10_000
 
 
 class HandledTells:
-    """The numbers of the guaranteed tells that one host's agents have handled last."""
+    """The numbers of the guaranteed tells that were handled last, as far as one host has seen."""
 
     def __init__(self) -> None:
         self._numbers: OrderedDict[int, None] = OrderedDict()

@@ -21,7 +21,7 @@ from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.envelope import MAILBOX_IS_FULL
-from quorate.hosts.model.message import FOLLOWS, HELD, PATIENT, WAITING_BYTES_MAX, Message
+from quorate.hosts.model.message import BEHIND, FOLLOWS, HELD, PATIENT, WAITING_BYTES_MAX, Message
 from quorate.hosts.model.turn import Turn
 
 STANDING_S: Final = 0.05
@@ -57,6 +57,10 @@ class MailboxHost(Protocol):
     def now(self) -> float: ...
     def on_asked(self, activation: Any, message: Message, /) -> bool:
         """Apply the options of an ask or of its method. Returns False if that answered the ask."""
+        ...
+
+    def take_stored_tell(self, activation: Any, message: Message, /) -> Message | None:
+        """Return the turn that must precede a message with the option `BEHIND`, if there is one."""
         ...
 
 
@@ -141,6 +145,11 @@ class Mailbox:
     def pop(self, now: float) -> Message:
         """Remove and return the next message. It has ended if its turn has come too late."""
         message = self.queue.popleft()
+        if message.options is not None and BEHIND in message.options and not message.ended:
+            earlier = self._owner.host.take_stored_tell(self._owner, message)
+            if earlier is not None:
+                self.queue.appendleft(message)
+                return earlier
         if message.notice or self._overflow_bytes or self._followers:
             self._release(message)
         if message.ended or (now > message.deadline and self.expire(message, now)):

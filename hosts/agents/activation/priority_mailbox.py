@@ -39,6 +39,9 @@ class PriorityMailbox(deque[Message]):
         self._came += 1
         self._ranks[rank_of(message)].append((self._came, message))
 
+    def appendleft(self, message: Message) -> None:
+        self._ranks[rank_of(message)].appendleft((0, message))
+
     def popleft(self) -> Message:
         waiting = [rank for rank, row in enumerate(self._ranks) if row]
         if not waiting:

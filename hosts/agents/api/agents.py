@@ -22,7 +22,7 @@ from typing import (
     overload,
 )
 
-from quorate.core.background_calls import resends_refusals
+from quorate.core.background_calls import resends_refusals, wait_for_earlier_turns
 from quorate.core.errors import (
     AgentNotFound,
     ClusterAtCapacity,
@@ -502,6 +502,7 @@ class Agents(PublicApi):
             UsageError: The class definition is invalid.
         """
         self._group.own_loop.check()
+        await wait_for_earlier_turns()
         return cast(A, await self._anonymous.spawn(cls, dict(args or {})))
 
     # --- stopping ---------------------------------------------------------------------------------

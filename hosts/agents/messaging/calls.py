@@ -67,6 +67,7 @@ class Calls:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
         self.now: Callable[[], float] = context.group.clock.monotonic
         self._live = parts.activations.live
+        self._handled_tells = parts.activations.handled_tells
         self._methods = LocalMethods(parts)
         self.method_of, self._declared_timeout_s = self._methods.find, self._methods.timeout_s
         self.common_name = self._methods.common_name
@@ -101,8 +102,9 @@ class Calls:
         canceller = self.canceller = CallCanceller(context, parts, self._pending)
         self.put_off, self.stop_turn = canceller.put_off, canceller.stop_turn
         self.tell_host_of = canceller.tell_host_of
-        self.guaranteed = GuaranteedSender(context, parts, self.ask, self.router.last_id)
+        self.guaranteed = GuaranteedSender(context, parts, self.ask, self.router)
         self._tell_queues = self.guaranteed.queues
+        self._stored_tells = self.guaranteed.stored
         self.interceptor = interceptor
         self.runs: StartedRuns
         self.dispatch, self.forget = self.router.dispatch, self.router.forget
@@ -270,9 +272,8 @@ class Calls:
         if turn is not None and self._hold(message, turn):
             return
         target = message.target
-        if self._tell_queues and not message.is_queued_tell:
-            assert message.sender is not None
-            self.guaranteed.send_ahead(message.sender.name, target)
+        if self._tell_queues or self._stored_tells:
+            self.guaranteed.keep_behind(message)
         activation = self._live.get(target)
         if (
             activation is not None
@@ -352,6 +353,8 @@ class Calls:
             return
         self.forget(message)
         message.degraded = degraded
+        if message.options:
+            self._handled_tells.on_ended(message, True, None)
         if message.options and (request_id := message.options.get("request_id")):
             forward = ReleaseAt(self._group, message.peer)
             on_release(self._group, message, forward, release_name(request_id))
@@ -373,13 +376,16 @@ class Calls:
     def on_error(self, id_: int, parts: list[Any]) -> None:
         if (message := self._pending.get(id_)) is not None:
             self.forget(message)
-            message.fail(wire.error_of(parts))
+            error = wire.error_of(parts)
+            self._handled_tells.on_ended(message, False, error)
+            message.fail(error)
 
     def on_moved(self, peer: str, id_: int, host: str, epoch: int) -> None:
         """Reroute an ask that reached a host where the agent no longer is."""
         if (message := self._pending.get(id_)) is not None:
             self._counts["moved"] += 1
             self.forget(message)
+            self._handled_tells.settle(message)
             self.router.came_back(message.target, message, peer, (host, epoch))
 
     def on_returned(self, peer: str, host: str, epoch: int, parts: wire.Envelope) -> None:
@@ -448,6 +454,7 @@ class Calls:
     def sweep(self) -> None:
         """Discard old routing information."""
         self.router.sweep()
+        self.guaranteed.sweep()
         self.breakers.sweep(self.now())
         self._notices = {hop: to for hop, to in self._notices.items() if hop[0] in self._pending}
         while len(self._left) > LEFT_KEPT:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec, tracing
+from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import (
@@ -31,6 +32,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.activation.outbox import FENCED
+from quorate.hosts.agents.activation.priority_mailbox import RANKS, rank_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, taken_out
@@ -43,16 +45,18 @@ from quorate.hosts.model.durable_message import (
     dead_key,
     key_of,
     line_of,
+    waits,
 )
-from quorate.hosts.model.message import MESSAGE_BYTES, WAITING_BYTES_MAX, Sender
+from quorate.hosts.model.message import BEHIND, MESSAGE_BYTES, WAITING_BYTES_MAX, Sender
 from quorate.hosts.model.names import home_of
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.model.turn import COMMITTED, Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
     from quorate.hosts.agents.messaging.outbox import Outbox
     from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.messaging.routing import MessageRouter
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.message import Message
 
@@ -124,21 +128,24 @@ class GuaranteedSender:
     """The guaranteed tells that one host sends."""
 
     def __init__(
-        self, context: AgentContext, parts: AgentParts, ask: Ask, first_number: int
+        self, context: AgentContext, parts: AgentParts, ask: Ask, router: MessageRouter
     ) -> None:
         self._context = context
         self._group = context.group
         self._directory = parts.directory
         self._ask = ask
+        self._router = router
         self._dead_letters = parts.dead_letters
         self._number = 0
         self._room: dict[str, tuple[int, float]] = {}
         """Stored queue -> (the bytes that it can still take, the earliest time of its next scan)"""
         self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
         self._queues = TellQueues(
-            self._group, self._attempt, self._on_ended, self._tasks.spawn, first_number
+            self._group, self._attempt, self._on_ended, self._tasks.spawn, router.last_id
         )
         self.queues = self._queues.queues
+        self.stored: dict[tuple[str, str], tuple[str, int]] = {}
+        """(sender, target) -> the `BEHIND` of its messages, while a stored tell may be pending."""
         self._waiting = self._waiting_bytes = 0
         self._stopped = False
 
@@ -153,6 +160,7 @@ class GuaranteedSender:
         """Send a guaranteed tell. Raises `UsageError`, `Overloaded`, `NotCommitted`, `Stopped`."""
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
+        refuse_if_replaced()
         turn, starts, kind = current_turn.get(), None, ""
         if KNOWN in options:
             options, known = taken_out(options, args, kwargs)
@@ -216,11 +224,17 @@ class GuaranteedSender:
                 retry_after=FULL_RETRY_AFTER_S,
             )
         holder.state.begin(turn).tell(key, data)
+        turn.before_commit = turn.before_commit or {}
+        turn.before_commit[target] = partial(self._wait_for_arrival, holder.name, target)
+        turn.on_closed.append(partial(self._on_stored, turn, target, key))
+
+    def _on_stored(self, turn: Turn, target: str, key: str) -> None:
+        if turn.closed_in is COMMITTED:
+            self.stored[turn.activation.name, target] = key, self._group.applied_index
 
     def _start(self, turn: Turn, starts: Starts) -> None:
         """Start the receiving agent if the sending turn has committed."""
-        buffer: Any = turn.buffer
-        if buffer is not None and buffer.receipt.committed and not self._stopped:
+        if turn.closed_in is COMMITTED and not self._stopped:
             Context().run(self._tasks.spawn, start_recipient(self._context, starts))
 
     def _reserve(self, line: str, size_bytes: int) -> bool:
@@ -235,6 +249,47 @@ class GuaranteedSender:
                 recount_at += RECOUNT_PER_ROW_S
         self._room[line] = room_bytes - size_bytes, recount_at
         return room_bytes > 0
+
+    # --- order with other messages ----------------------------------------------------------------
+
+    def keep_behind(self, message: OutgoingMessage) -> None:
+        """Keep a message that is about to leave from overtaking its sender's guaranteed tells."""
+        assert message.sender is not None
+        pair = message.sender.name, message.target
+        if not message.is_queued_tell:
+            self._send_ahead(*pair)
+        stored = self.stored.get(pair)
+        if stored is not None and rank_of(message) == RANKS["normal"]:
+            if self._is_pending(stored[0]):
+                message.options = {**(message.options or {}), BEHIND: list(stored)}
+            else:
+                del self.stored[pair]
+
+    def _send_ahead(self, sender: str, target: str) -> None:
+        # A host of an earlier release would not keep the order of the tells.
+        if self._group.machine.command_version >= FOLLOWS_VERSION:
+            self._queues.send_ahead(sender, target)
+
+    def _is_pending(self, key: str) -> bool:
+        row = self._group.machine.kv_get(key, AGENT_MESSAGES)
+        return row is not None and waits(row.value)
+
+    async def _wait_for_arrival(self, sender: str, target: str) -> None:
+        """Wait until the sender's earlier messages are in the target's mailbox."""
+        self._send_ahead(sender, target)
+        await self._router.confirm_arrival(target)
+
+    async def before_stop(self, activation: Activation) -> None:
+        """Keep the `on_down` notices of an agent that stops itself behind its messages."""
+        name = activation.name
+        if watchers := self._group.machine.watchers_of(name):
+            await asyncio.gather(*(self._wait_for_arrival(name, watcher) for watcher in watchers))
+
+    def sweep(self) -> None:
+        """Forget the stored tells that have been handled."""
+        for pair, (key, _) in list(self.stored.items()):
+            if not self._is_pending(key):
+                del self.stored[pair]
 
     # --- until it is acknowledged -----------------------------------------------------------------
 
@@ -275,11 +330,6 @@ class GuaranteedSender:
             self._queues.add(tell)
         else:
             self._count_out(tell, error)
-
-    def send_ahead(self, sender: str, target: str) -> None:
-        """See `TellQueues.send_ahead`. A host of an earlier release would not keep their order."""
-        if self._group.machine.command_version >= FOLLOWS_VERSION:
-            self._queues.send_ahead(sender, target)
 
     def _attempt(self, tell: PendingTell, options: dict[str, Any]) -> AskHandle:
         args, kwargs = wire.decode_call(tell.body)
@@ -354,7 +404,7 @@ class GuaranteedSender:
 def _must_wait(turn: Turn, loop: asyncio.AbstractEventLoop) -> bool:
     """Return whether a tell of a turn's code must be queued in the outbox. Raises `Fenced`."""
     activation = activation_of(turn)
-    if activation.is_replaced or activation.collects:
+    if activation.collects:
         raise Fenced(f"agent {activation.name!r}, epoch {activation.epoch}: {FENCED}")
     # An agent that has merely stopped has no successor whose messages it could overwrite.
     return not activation.is_fenced and activation.outbox.must_wait(turn, loop)

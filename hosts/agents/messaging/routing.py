@@ -159,6 +159,8 @@ class MessageRouter:
             self.end_badly(target, message, error)
             return
         route.used_at = self._clock()
+        if sender.name:
+            route.last_agent_id = message.id
         if message.kind == "ask":
             route.asks += 1
             if isinstance(message, OutgoingMessage):
@@ -418,6 +420,18 @@ class MessageRouter:
         if self.routes.get(target) is route and route is not None:
             del self.routes[target]
         return len(hold.returned) != back or hold.hint != hint
+
+    async def confirm_arrival(self, target: str) -> None:
+        """Wait until what this host's agents have sent to an agent on another host has arrived.
+
+        Something that travels through the Raft group then cannot overtake it. A link that does not
+        answer in time counts as one on which messages cannot be routed.
+        """
+        route = self.routes.get(target)
+        if route is not None and not route.quiet and route.last_agent_id > route.confirmed_id:
+            last_id = route.last_agent_id
+            await self._flushes.ask(target, route.host, lambda _: False)
+            route.confirmed_id = max(route.confirmed_id, last_id)
 
     def on_peer_down(self, peer: str) -> None:
         """Drop the routes to a disconnected host. Messages that return later count as overtaken."""

@@ -15,7 +15,7 @@ from quorate.hosts.model.message import Message
 class Route:
     """The destination of this host's messages to one agent, and what is still unconfirmed."""
 
-    __slots__ = ("asks", "has_tells", "host", "used_at")
+    __slots__ = ("asks", "confirmed_id", "has_tells", "host", "last_agent_id", "used_at")
 
     def __init__(self, host: str) -> None:
         self.host = host
@@ -24,6 +24,10 @@ class Route:
         self.has_tells = False
         """Only a flush confirms tells. A later ask may have overtaken them in the mailbox."""
         self.used_at = 0.0
+        self.last_agent_id = 0
+        """The number of the last message that an agent sent along it."""
+        self.confirmed_id = 0
+        """The messages up to this number are known to have arrived."""
 
     @property
     def quiet(self) -> bool:

@@ -16,10 +16,12 @@ from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.model.durable_message import RETRY, DurableMessage
 from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.model.message import BEHIND
 from quorate.hosts.model.turn import RUNNING, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentDown, AgentRecord
+    from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.model.hooks import AgentHooks
 
@@ -50,6 +52,12 @@ class DownNotices(Deliveries):
 
     def _due(self, name: str, key: Key) -> int | None:
         return None if self._group.machine.down(name, int(key)) is None else AT_ONCE_MS
+
+    def _post(self, delivery: Delivery, activation: Activation) -> None:
+        super()._post(delivery, activation)
+        notice = self._group.machine.down(delivery.name, int(delivery.key))
+        if delivery.message is not None and notice is not None:
+            delivery.message.options = {BEHIND: notice.target}
 
     async def _run(self, delivery: Delivery, agent: AgentHooks) -> None:
         turn = current_turn.get()

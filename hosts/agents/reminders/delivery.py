@@ -187,7 +187,7 @@ class Deliveries:
             delivery = queue.pop()
             if delivery is None:
                 return len(due) == DELIVERIES_PER_CHECK_MAX
-            if self.schedule.has(delivery):
+            if self.schedule.has(delivery) and delivery.message is None:
                 self._begin(delivery)
         return True
 
@@ -275,7 +275,7 @@ class Deliveries:
     def _post(self, delivery: Delivery, activation: Activation) -> None:
         attempt = _Attempt()
         try:
-            activation.post(
+            delivery.message = activation.post(
                 partial(self._work, delivery, attempt),
                 label=f"{self.what} {delivery.key}",
                 done=partial(self._on_done, delivery, attempt),
@@ -308,6 +308,7 @@ class Deliveries:
 
     def _on_done(self, delivery: Delivery, attempt: _Attempt, error: BaseException | None) -> None:
         self._queue.ended(delivery.name)
+        delivery.message = None
         if delivery.guard is not None:
             if self._due(delivery.name, delivery.key) != delivery.due_ms:
                 delivery.guard.finish()

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.crashes import Guard
+    from quorate.hosts.model.message import Message
 
 Key = str | int
 STALE_MIN_ROWS: Final = 64
@@ -43,6 +44,8 @@ class Delivery:
     suspect: bool = False
     """It was due when its agent was taken over, so it may have crashed the last host."""
     guard: Guard | None = None
+    message: Message | None = None
+    """Its attempt, while that is in the mailbox or running."""
 
     def __repr__(self) -> str:
         return f"<Delivery {self.name!r} {self.key!r} due {self.due_ms}>"
@@ -66,6 +69,10 @@ class DueQueue:
     def keys(self, name: str) -> Collection[Key]:
         """Return the keys of an agent's pending deliveries."""
         return self._rows.get(name, {}).keys()
+
+    def get(self, name: str, key: Key) -> Delivery:
+        """Return a pending delivery."""
+        return self._rows[name][key]
 
     def suspect(self, name: str, now_ms: int) -> None:
         """Mark the agent's work that is due as suspect."""

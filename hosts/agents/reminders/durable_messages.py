@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, Refused, UsageError
+from quorate.core.errors import NotCommitted, Refused, Unavailable, UsageError
 from quorate.core.machine import commands, results
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES
@@ -32,6 +33,7 @@ from quorate.hosts.model.durable_message import (
     DurableMessage,
     dead_key,
     hook_of,
+    key_of,
     line_of,
     read_message,
     target_of,
@@ -39,11 +41,12 @@ from quorate.hosts.model.durable_message import (
 )
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.message import Sender
+from quorate.hosts.model.message import BEHIND, Message, Sender
 from quorate.hosts.model.turn import RUNNING, Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord, KvRecord
+    from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
@@ -57,6 +60,8 @@ CALL_S: Final = 5.0
 CLEANUP: Final = "the cleanup of stored messages"
 NEXT_AGENT: Final = "+"
 """Sorts directly after the `*` that ends an agent's name in a key."""
+LAST_IN_LINE: Final = "~"
+"""Sorts after the number of every message in a line."""
 
 
 class DurableMessages(Deliveries):
@@ -72,6 +77,8 @@ class DurableMessages(Deliveries):
         """Line -> the key up to which it is handled or dead-lettered, so those rows are skipped."""
         self._heads: dict[str, str] = {}
         """Line -> the key of its message that was scheduled last."""
+        self._senders: dict[str, str] = {}
+        """Line -> the name of its sender, for the lines in `_heads`."""
         self._tidying = False
 
     # --- events -----------------------------------------------------------------------------------
@@ -119,8 +126,13 @@ class DurableMessages(Deliveries):
     def _add_next(self, name: str, line: str) -> None:
         key = self._next(line)
         if key is not None:
-            self._heads[line] = key
+            self._set_head(line, key)
             self.schedule.add(name, key, AT_ONCE_MS)
+
+    def _set_head(self, line: str, key: str) -> None:
+        self._heads[line] = key
+        if line not in self._senders and (message := self._read_message(key)):
+            self._senders[line] = message.sender
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
         found: dict[Key, int] = {}
@@ -131,7 +143,7 @@ class DurableMessages(Deliveries):
             line = line_of(page[0].key)
             key = self._next(line)
             if key is not None:
-                self._heads[line] = key
+                self._set_head(line, key)
                 found[key] = AT_ONCE_MS
             start = line[:-1] + NEXT_AGENT
         return found
@@ -144,6 +156,49 @@ class DurableMessages(Deliveries):
 
     def _due(self, name: str, key: Key) -> int | None:
         return None if self._read_message(key) is None else AT_ONCE_MS
+
+    # --- order with other messages ----------------------------------------------------------------
+
+    def take_earlier(self, activation: Activation, message: Message) -> Message | None:
+        """Return the turn that must precede a message with the option `BEHIND`, if there is one.
+
+        That is the next stored tell of its sender, unless that tell is being retried.
+        """
+        assert message.options is not None
+        name, behind = activation.name, message.options[BEHIND]
+        last_key, index = (self._last_key_of(name, behind), 0) if type(behind) is str else behind
+        message.options = {**message.options, BEHIND: [last_key, 0]}
+        if self._group.applied_index < index:
+            catch_up = Message("call", "wait for a stored message")
+            catch_up.work = self._catch_up
+            return catch_up
+        key = last_key and self._next(line_of(last_key))
+        if not key or key > last_key:
+            return None
+        self._add_next(name, line_of(key))
+        delivery = self.schedule.get(name, key)
+        if delivery.failures or delivery.undelivered or delivery.guard or delivery.suspect:
+            return None
+        if delivery.message is None:
+            delivery.running = True
+            self._begin(delivery)
+        if delivery.message is not None:
+            activation.mailbox.remove(delivery.message)
+        return delivery.message
+
+    async def _catch_up(self, _: AgentHooks) -> None:
+        with suppress(Unavailable):  # the tell then counts as one that cannot be routed
+            await self._group.read_point("linearizable", CALL_S)
+
+    def _last_key_of(self, name: str, dead_sender: str) -> str:
+        """Return a key that follows all tells from a dead agent, or "" if none is pending."""
+        successor = self._group.machine.agent(dead_sender)
+        successors_line = successor and line_of(key_of(name, successor.life, 0, 0))
+        for key in map(str, self.schedule.keys(name)):
+            line = line_of(key)
+            if self._senders.get(line) == dead_sender and line != successors_line:
+                return f"{line}{LAST_IN_LINE}"
+        return ""
 
     # --- handling ---------------------------------------------------------------------------------
 
@@ -185,6 +240,8 @@ class DurableMessages(Deliveries):
             if len(self._handled) >= HANDLED_ROWS:
                 self._forget_handled()
             self._add_next(delivery.name, line_of(key))
+            if line_of(key) not in self._heads:
+                self._senders.pop(line_of(key), None)
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         message = self._read_message(delivery.key)
@@ -203,6 +260,7 @@ class DurableMessages(Deliveries):
         if len(self._heads) > 2 * len(self.schedule):  # some agents have left this host
             heads, keys = self._heads.items(), self.schedule.keys
             self._heads = {line: key for line, key in heads if key in keys(target_of(key))}
+            self._senders = {line: self._senders.get(line, "") for line in self._heads}
         if self._group.leads and not self._tidying:
             self._tidying = True
             self._spawn(self._tidy(), "clean up messages")

@@ -10,12 +10,14 @@ import inspect
 import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import clock, tracing
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
 from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model.log_context import working
+from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -93,8 +95,19 @@ class Timers:
         made = Timer(self, activation, work, self._now() + first_s, every, carried)
         own[made] = None
         self._counts["set"] += 1
-        self._plan(made)
+        turn = current_turn.get()
+        if turn is not None and turn.activation is activation and turn.commit_ahead is not None:
+            activation.outbox.put(turn, partial(self._release, made))
+        else:
+            self._plan(made)
         return made
+
+    def _release(self, timer: Timer, error: QuorateError | None) -> None:
+        """Start a timer that has waited for the commit of earlier turns, unless that has failed."""
+        if error is not None:
+            self.end(timer)
+        elif not timer.over:
+            self._plan(timer)
 
     def has(self, activation: Activation) -> bool:
         """Return whether the agent has timers, which prevent its passivation."""

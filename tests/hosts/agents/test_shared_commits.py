@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 import pytest
 
@@ -77,6 +78,11 @@ class Receiver(quorate.Agent):
     @quorate.durable
     async def run(self):
         await quorate.step("take", self.take)
+
+
+class Announcer(quorate.Agent):
+    async def on_start(self):
+        received.append("")
 
 
 @asynccontextmanager
@@ -206,6 +212,10 @@ SENDS = {
     "kv.put": lambda host, to: host.kv.put("key", 1),
     "kv.update": lambda host, to: host.kv.update("key", lambda _: 1),
     "kv.increment": lambda host, to: host.kv.increment("key"),
+    "spawn": lambda host, to: host.agents.spawn(Announcer),
+    "timer": lambda host, to: (
+        host.runtime.agents.live["counter"].agent.timer(to.take, after=0) and sleep(0)
+    ),
     "store": lambda host, to: host.store("data").put("key", 1, consistency="eventual"),
 }
 
@@ -230,6 +240,53 @@ async def test_a_turn_sends_only_if_the_earlier_turns_commit(monkeypatch, kind, 
         await sleep(2)
         stored = await host.kv.get("key") or await host.store("data").get("key") or 0
         assert len(received) + stored == (0 if error else 1)
+
+
+async def held_lock(host, *, ttl=None):
+    lock = host.lock("lock", ttl=ttl)
+    await lock.acquire()
+
+    async def is_released():
+        return not await host.lock("lock").holders()
+
+    return lock.release, is_released
+
+
+async def held_message(host, *, acknowledge):
+    topic = host.topic("news")
+    watch = topic.watch(group="readers", after=0)
+    for number in range(2):
+        await topic.publish("subject", number)
+    await anext(watch)
+    member = watch.reader
+
+    async def is_acknowledged():
+        return member._held is None or member._held.id != first
+
+    first = member._held.id
+    return lambda: acknowledge(watch), is_acknowledged
+
+
+@pytest.mark.parametrize(
+    "hold",
+    [
+        held_lock,
+        partial(held_lock, ttl=10),
+        partial(held_message, acknowledge=lambda watch: watch.done()),
+        partial(held_message, acknowledge=anext),
+    ],
+    ids=["lock", "lock with a lease", "done", "next message"],
+)
+async def test_a_turn_gives_something_up_only_after_the_earlier_turns(monkeypatch, hold):
+    async with started() as (host, counter, _):
+        give_up, is_given_up = await hold(host)
+        actions["give up"] = lambda agent: give_up()
+        delay_next_commit(monkeypatch)
+        calls = asyncio.gather(counter.add(), counter.add("give up"))
+        await sleep(0.2)
+        assert not await is_given_up()
+        assert await calls == [2, 3]
+        assert await is_given_up()
 
 
 async def test_a_lost_turn_that_ignores_its_cancellation_sends_nothing(monkeypatch):
