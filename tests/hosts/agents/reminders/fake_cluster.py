@@ -19,6 +19,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
+from quorate.hosts.agents.activation.handled_tells import HandledTells
 from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.monitor import HealthMonitor
@@ -126,6 +127,8 @@ class MiniEngine:
         loop: Any = harness.mini.loop
         self.gate = TurnGate(loop, self.now)
         self.mailboxes = LineStatistics()
+        self.handled_tells = HandledTells()
+        self.take_stored_tell = lambda *_: None
         self.context = SimpleNamespace(
             group=host.group,
             loop=loop,
