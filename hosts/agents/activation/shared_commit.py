@@ -16,6 +16,7 @@ from quorate.core.tasks import start_task
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
 from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
+from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import FOLLOWS, Message
@@ -75,7 +76,7 @@ class CommitSharing:
         owner = self._owner
         buffer = owner.state.begin(turn)
         buffer.done = True
-        is_allowed = self._may_share(turn, has_strong_writes=bool(buffer.strong))
+        is_allowed = self._may_share(turn, buffer)
         if (pending := self.pending) is not None:
             is_open = is_allowed and owner.holds and not pending.sealed.is_set()
             if is_open and owner.state.can_share(buffer, pending.buffer):
@@ -95,11 +96,11 @@ class CommitSharing:
         self.pending.buffer.absorb(buffer)
         return True
 
-    def _may_share(self, turn: Turn, *, has_strong_writes: bool) -> bool:
+    def _may_share(self, turn: Turn, buffer: TurnBuffer) -> bool:
         if turn.marks or not self.may_overlap(turn.message):
             return False
         consent = self._owner.cls.cls.share_commits
-        if consent is not None or has_strong_writes:
+        if consent is not None or buffer.strong:
             return bool(consent)
         self.flood = self.flood or FloodDetector()
         return self.flood.includes(self._owner, turn.message, self._owner.host.now())
