@@ -362,9 +362,7 @@ def homes(source: Source) -> list[Finding]:
 # --- shape ----------------------------------------------------------------------------------------
 
 LINES_MAX = 800
-LONG: dict[str, str] = {
-    "hosts/agents/activation/activation.py": "an agent in memory is one state machine",
-}
+LONG: dict[str, str] = {}
 """Files past the limit, each with the reason it is not split."""
 
 

@@ -1,12 +1,10 @@
-"""An activation: one agent in its host's memory, with its mailbox and the loop that runs turns.
+"""An activation: one agent in its host's memory, with its mailbox, its outbox and its turns.
 
-Invariants:
+This module has its state, and the operations that change it from outside. `message_loop.py` takes
+messages from the mailbox, and `turn_runner.py` runs them.
 
-- A message leaves the mailbox only while the host may act for its agents.
-- A turn's changes are committed atomically after its method returns, and before the reply is sent.
-- Waiting turns may share a commit: see `SharedCommit`. What they send waits in the `Outbox`.
-- Shared turns start in mailbox order, may overlap with later turns, and change nothing.
-- When the activation ends, messages that have not started are returned unchanged.
+Invariants: a turn commits only while no other host can be running the agent. When the activation
+ends, the messages that have not started are returned unchanged.
 """
 
 from __future__ import annotations
@@ -17,7 +15,6 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from quorate.core.background_calls import call_context
 from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Cancelled,
@@ -29,26 +26,16 @@ from quorate.core.errors import (
     QuorateError,
     StartFailed,
     Timeout,
-    UsageError,
 )
-from quorate.core.tasks import resolve, retrieve_error, start_task
-from quorate.core.tracing import CARRIED, in_use
-from quorate.core.value_checks import is_simple
+from quorate.core.tasks import resolve
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
-from quorate.hosts.agents.activation.failed_turns import RESENT, counts, label_error
+from quorate.hosts.agents.activation.failed_turns import label_error
 from quorate.hosts.agents.activation.handled_tells import HandledTells
-from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost, ticket_of
+from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost
 from quorate.hosts.agents.activation.outbox import Outbox
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
 from quorate.hosts.agents.activation.thread_pools import Pools
-from quorate.hosts.agents.activation.yielding import (
-    PROBE_INTERVAL_S,
-    ROUND_S,
-    SMOOTHING_RATIO,
-    TurnGate,
-)
 from quorate.hosts.model.classes import AgentClass, Method
-from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.fence import Fence
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.hooks import AgentHooks
@@ -62,32 +49,20 @@ from quorate.hosts.model.lifecycle import (
     Status,
     next_status,
 )
-from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
-from quorate.hosts.model.turn import (
-    COMMITTED,
-    COMMITTING,
-    ENDED,
-    HELD,
-    RETURNED,
-    RUNNING,
-    Turn,
-    current_turn,
-)
-from quorate.hosts.user_code.failures import as_agent_error, text_of
+from quorate.hosts.model.turn import COMMITTED, COMMITTING, Turn, current_turn
+from quorate.hosts.user_code.failures import text_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.activation.crashes import Crashes, Guard
+    from quorate.hosts.agents.activation.crashes import Crashes
     from quorate.hosts.agents.directory.host_lease import HostLease
     from quorate.hosts.agents.state.agent_state import AgentState
     from quorate.hosts.model.activation_protocol import ActivationProtocol
 
 WAIT_S: Final = 5.0
 COMMIT_TIMEOUT_S: Final = 5.0
-LOOP_ENDS_S: Final = 0.5
-"""The delay before a cancelled hook counts as failed, in case the event loop is shutting down."""
 TAKES: Final = (Status.STARTING, Status.ACTIVE, Status.MIGRATING)
 """Statuses in which messages are put into the mailbox."""
 OVER: Final = (Status.STOPPING, Status.GONE)
@@ -119,6 +94,10 @@ class ActivationHost(MailboxHost, Protocol):
     ) -> AgentState: ...
     def repair_of(self, activation: Activation, /) -> Work | None:
         """Return the state repair that must run before any other turn, if there is one."""
+        ...
+
+    def start_shared(self, activation: Activation, message: Message, method: Method, /) -> None:
+        """Start the turn of a `@shared` method, beside whatever runs."""
         ...
 
     def on_started(self, activation: Activation, /) -> None:
@@ -154,6 +133,7 @@ class Activation:
     restored: Any = None
     """(value for `on_restore`, contents of `state.local`) until the first turn, or None."""
     move: MovePhase = NO_MOVE
+    _move_decided: asyncio.Future[None] | None = None
     on_progress: Callable[[Message | None], None] | None = None
     """Set while a move waits. It gets each message that arrives, and None when a turn has ended."""
     throttle_s: float = 0.0
@@ -175,16 +155,18 @@ class Activation:
     """The durations of its last three commits."""
     meter: CpuMeter | None = None
     """Measures the event loop time that its turns use, when that is needed."""
-    _move_decided: asyncio.Future[None] | None = None
     at_gate: int = 0
     """How many of its tasks wait at the gate. They pass in order."""
     finish_tag: float = 0.0
     """The place of its latest task in the gate's queue, in cycles."""
     cpu_s: float = 0.0
     """The event loop time of its longer recent turns, or 0 if the gate has measured none."""
-    _pump: asyncio.Task[None] | None = None
-    _wake: asyncio.Future[None] | None = None
-    _stop_reason: str | None = None
+    loop_task: asyncio.Task[None] | None = None
+    """Runs the message loop, and so every exclusive turn."""
+    wake_up: asyncio.Future[None] | None = None
+    """What the message loop waits for while it cannot take a message."""
+    stop_reason: str | None = None
+    """Set once the agent has asked to stop after its current turn."""
 
     name: str = field(init=False)
     life: int = field(init=False)
@@ -199,7 +181,6 @@ class Activation:
     last_active: float = field(init=False)
     state: AgentState = field(init=False)
     """Set during activation."""
-    _gate: TurnGate = field(init=False)
 
     def __post_init__(self) -> None:
         self.name = self.record.name
@@ -213,7 +194,6 @@ class Activation:
         self.sharing = CommitSharing(self)
         self.brought_up = self.host.context.loop.create_future()
         self.last_active = self.host.now()
-        self._gate = self.host.gate
 
     # --- queries ----------------------------------------------------------------------------------
 
@@ -333,7 +313,7 @@ class Activation:
             return
         if self.on_progress is not None:
             self.on_progress(message)
-        resolve(self._wake)
+        resolve(self.wake_up)
 
     def _reenter(self, message: Message) -> bool:
         """Handle an ask that returned to an agent in its own call chain.
@@ -353,18 +333,13 @@ class Activation:
         if self.status is not Status.ACTIVE:
             return False
         if self.host.on_asked(self, message):
-            self._begin_shared(message, method)
+            self.host.start_shared(self, message, method)
         return True
 
     def may_overtake(self, message: Message) -> bool:
         """Return whether a waiting ask can start beside the current turn, to end a deadlock."""
         method = self.cls.methods.get(message.method)
         return method is not None and method.shared and self.status is Status.ACTIVE
-
-    def overtake(self, message: Message) -> None:
-        """Start a waiting ask for which `may_overtake` is true."""
-        self.mailbox.remove(message)
-        self._begin_shared(message, self.cls.methods[message.method])
 
     def post(
         self,
@@ -385,162 +360,10 @@ class Activation:
 
     # --- lifecycle --------------------------------------------------------------------------------
 
-    def start(self, guard: Guard | None = None) -> None:
-        """Begin the activation. `guard` counts the crashes of its hooks."""
-        self._pump = start_task(
-            self.host.context.loop, self._live(guard), name=f"agent {self.name}"
-        )
-
     def nudge(self) -> None:
         """Resume sending and handling messages, because the agent may act again."""
         self.outbox.drain()
-        resolve(self._wake)
-
-    async def _live(self, guard: Guard | None) -> None:
-        host = self.host
-        belong_to(self)
-        try:
-            await self._come_up(guard)
-            if guard is not None:
-                guard.finish()
-        except BaseException as error:
-            if self._is_own(error):
-                self._fail_start(error, guard)
-                return
-            if isinstance(error, asyncio.CancelledError) and self.alive:
-                host.context.loop.call_later(LOOP_ENDS_S, self._fail_if_alive, error, guard)
-            raise
-        finally:
-            if guard is not None:
-                guard.pause()
-        await self._work()
-
-    def _fail_start(self, error: BaseException, guard: Guard | None) -> None:
-        self.host.on_start_failed(self, error)
-        if guard is not None and guard.is_given_up:
-            self.host.context.loop.call_soon(guard.finish)  # after the failure has been proposed
-
-    def _fail_if_alive(self, error: BaseException, guard: Guard | None) -> None:
-        if self.alive:
-            self._fail_start(error, guard)
-
-    def _work_on(self, pump: asyncio.Task[None]) -> None:
-        """Restart the message loop after a method cancelled the agent's own task."""
-        retrieve_error(pump)  # already reported to the caller
-        if self._pump is not pump or self.status in OVER:
-            return
-        if self.on_progress is not None:
-            self.on_progress(None)
-        if self._stop_reason is not None:
-            self.host.on_stops_itself(self, self._stop_reason)
-        else:
-            self._pump = start_task(self.host.context.loop, self._work(), name=f"agent {self.name}")
-
-    async def _work(self) -> None:
-        """Handle the messages in the mailbox, one at a time."""
-        host, now, gate, mailbox = self.host, self.host.now, self._gate, self.mailbox
-        entered, batch_s = False, 0.0
-        while self.status not in OVER:  # a turn may have swallowed the cancellation
-            if not mailbox.queue or self.move is not NO_MOVE or not self.holds:
-                mailbox.on_idle()
-                self._wake = host.context.loop.create_future()
-                await self._wake
-                self._wake = None
-                continue
-            if (pending := self.sharing.pending) is not None and pending.sealed.is_set():
-                await pending.flush()
-                continue
-            at = now()
-            if (at > gate.probe_at or gate.closed) and not entered:
-                await gate.enter(self, at)
-                entered = True
-                continue
-            message = mailbox.pop(at)
-            method = None if message.work is not None else self.cls.methods.get(message.method)
-            if message.ended:
-                if method is not None and method.durable is None:
-                    method.timing.add(at - message.came_at, False)
-                continue
-            entered = False  # only now: dropping an expired message must not cost a turn
-            if method is None and message.work is None:
-                try:
-                    self.cls.method(message.method)
-                except UsageError as error:
-                    self._end(message, False, error)
-                continue
-            if method is not None and method.shared:
-                self._begin_shared(message, method)
-                batch_s += self.cpu_s or PROBE_INTERVAL_S
-                if mailbox.queue and batch_s > ROUND_S:  # only waiting calls can still be refused
-                    batch_s = 0.0
-                    await asyncio.sleep(min(self.cpu_s or PROBE_INTERVAL_S, ROUND_S))
-                    if not gate.closed:  # these calls wait instead of computing
-                        self.cpu_s *= 1 - SMOOTHING_RATIO
-            else:
-                await self._exclusive(message, method, at)
-            if self._stop_reason is not None:
-                if self.sharing.pending is not None:
-                    await self.sharing.pending.flush()
-                host.on_stops_itself(self, self._stop_reason)
-                return
-            if self.throttle_s:
-                await asyncio.sleep(self.throttle_s)
-
-    async def _come_up(self, guard: Guard | None) -> None:
-        """Open the state, and run the hooks that precede the first message."""
-        host, cls = self.host, self.cls.cls
-        if not self.anonymous:
-            self.state = await host.open_state(
-                self,
-                keep_state=cls.keep_state,
-                consistency=cls.consistency,
-                bytes_max=cls.state_bytes_max,
-            )
-        self.start_counts = True
-        if guard is not None:
-            await guard.admit()
-            await guard.start()
-        await self.wait_holds()
-        self.agent.__init__()
-        overrides = self.cls.overrides
-        if self.restored is not None:
-            value, local = self.restored
-            self.restored = None
-            if local:
-                self.state.local.load(local)
-            if value is not None and "on_restore" in overrides:
-                await self.agent.on_restore(value)
-        repair = host.repair_of(self)
-        if repair is not None:
-            await self._hook(repair, "restore", [])
-        if self.record.status == "starting":
-            marks = [] if self.anonymous else [["started"]]
-            await self._hook(lambda agent: agent.on_start(), "on_start", marks)
-        if "on_activate" in overrides:
-            await self._hook(lambda agent: agent.on_activate(), "on_activate", [])
-        self.become(LifecycleEvent.STARTED)
-        resolve(self.brought_up)
-        host.on_started(self)
-
-    async def _hook(self, work: Work, label: str, marks: list[list[Any]]) -> None:
-        """Run a hook as a turn, and propagate its exception."""
-        turns: list[Turn] = []
-
-        async def run(agent: AgentHooks) -> None:
-            assert self.turn is not None
-            turns.append(self.turn)
-            self.turn.advance(RUNNING)
-            await work(agent)
-
-        message = Message("call", label)
-        message.work = run
-        failed: list[BaseException] = []
-        message.on_end = lambda error: None if error is None else failed.append(error)
-        await self.wait_holds()
-        await self._exclusive(message, None, self.host.now(), marks)
-        if failed:
-            self.start_counts = any(counts(turn, failed[0]) for turn in turns)
-            raise failed[0]
+        resolve(self.wake_up)
 
     async def wait_holds(self) -> None:
         """Wait while another host may have the agent. Raises `Fenced` if it has left."""
@@ -555,75 +378,11 @@ class Activation:
 
     # --- turns ------------------------------------------------------------------------------------
 
-    async def _exclusive(
-        self, message: Message, method: Method | None, began: float, marks: list[Any] | None = None
-    ) -> None:
-        now, gate = self.host.now, self._gate
-        turn = self.turn = Turn(self, message, began, shared=False)
-        limit_s = self.cls.cls.turn_timeout_s
-        if self.cls.terms and method is not None and method.timeout_s is not None:
-            limit_s = method.timeout_s
-        if limit_s is not None:
-            turn.until = began + limit_s
-        if marks:
-            turn.marks = marks
-        if (pending := self.sharing.pending) is not None and self.sharing.may_overlap(message):
-            turn.earlier_commit = pending
-            self.state.begin(turn).earlier = pending.buffer
-            call_context.set(self.outbox)
-        running = self.host.running
-        running[self] = None
-        current_turn.set(turn)
-        if message.options is None and not in_use():
-            work = self._run(turn, message, method)
-        else:
-            work = self._run_seen(turn, message, method)
-        # Measuring would slow down short turns, and a hook says nothing about the methods.
-        if (gate.closed or self.cpu_s > PROBE_INTERVAL_S) and self.status is not Status.STARTING:
-            work = gate.drive(self, turn, work)
-        meter = self.meter
-        try:
-            ok, value = True, await (work if meter is None else meter.drive(work))
-        except BaseException as error:  # any exception ends the turn, but not the agent
-            if turn.stopped is not None and not isinstance(error, GeneratorExit):
-                value = turn.stopped
-            elif self._is_own(error):
-                value = as_agent_error(error)
-            else:
-                self._break_off(turn, message, error)
-                raise
-            ok = False
-        finally:
-            if turn.earlier_commit is not None:
-                call_context.set(None)
-        if not ok:
-            task = asyncio.current_task()
-            if turn.stopped is not None and task is not None:
-                task.uncancel()
-            label_error(turn, value)
-            self._roll_back(turn)
-        pending = self.sharing.pending
-        turn.close(ENDED if pending is None else HELD)
-        self.turn = None
-        running.pop(self, None)
-        current_turn.set(None)
-        self.turns += 1
-        at = self.last_active = now()
-        if at > gate.round_ends_at and gate.is_probing:
-            gate.closed = True
-        self.busy_s += at - began
-        if self.mailbox.backlog or gate.is_saturated:
-            self.mailbox.admission().on_finish(ticket_of(message), began, at)
-        if pending is not None:
-            pending.hold(turn, ok, value)
-        else:
-            self.reply(message, ok, value)
-
     def reply(self, message: Message, ok: bool, value: object) -> None:
         """Report the outcome of an exclusive turn, which ended at `last_active`."""
         if message.timing is not None:
             message.timing.add(self.last_active - message.came_at, ok)
-        self._end(message, ok, value)
+        self.end_message(message, ok, value)
         if self.on_progress is not None:
             self.on_progress(None)
 
@@ -633,116 +392,10 @@ class Activation:
         self.last_active = self.host.now()
         turn = self.turn
         if error is not None and turn is not None and turn.earlier_commit is not None:
-            self._roll_back(turn)  # now, because `state.local` is undone newest first
+            self.roll_back(turn)  # now, because `state.local` is undone newest first
             self._stop(turn, error)
 
-    def _break_off(self, turn: Turn, message: Message, error: BaseException) -> None:
-        """Clean up a turn whose task is ending."""
-        self.host.running.pop(self, None)
-        if isinstance(error, GeneratorExit):
-            return  # the loop is closed, so there is nobody to notify
-        self._roll_back(turn)
-        turn.close()
-        self.turn = None
-        if self.status in OVER:
-            self._end(message, False, label_error(turn, self._cut_short(turn)))
-        else:
-            failure = as_agent_error(error)
-            if turn.closed_in is COMMITTING:
-                failure = OutcomeUnknown(f"agent {self.name!r} was interrupted during the commit")
-            self._end(message, False, failure)
-            if self._pump is not None and self.brought_up.done():
-                self._pump.add_done_callback(self._work_on)
-
-    def _is_own(self, error: BaseException) -> bool:
-        """Return whether the error came from the agent's own code, so that its task can continue.
-
-        That excludes Ctrl-C, and a task that is cancelled or closed from outside. A failed
-        `TaskGroup` can make a task look cancelled, so False must still report the failure.
-        """
-        if not isinstance(error, asyncio.CancelledError | GeneratorExit):
-            return not isinstance(error, KeyboardInterrupt)
-        task = asyncio.current_task(self.host.context.loop)
-        mine = task is not None and (task is self._pump or task in self.shared_turns.values())
-        return mine and task is not None and not task.cancelling()
-
-    async def _run_seen(self, turn: Turn, message: Message, method: Method | None) -> Any:
-        """Run the turn with the message's context, and without context left by earlier turns."""
-        options = message.options or {}
-        if RESENT in options and not (self.anonymous or self.degraded):
-            async with self.host.crashes.around_turn(turn, str(options[RESENT])):
-                return await self._run_traced(turn, message, method, options)
-        return await self._run_traced(turn, message, method, options)
-
-    async def _run_traced(
-        self, turn: Turn, message: Message, method: Method | None, options: dict[str, Any]
-    ) -> Any:
-        carried, id_ = options.get(CARRIED), str(options.get("request_id", ""))
-        if not (carried or id_ or in_use()):
-            return await self._run(turn, message, method)
-        kind = "server" if message.kind == "ask" else "consumer"
-        with working(self, "" if method is None else method.name, carried, id_, kind):
-            try:
-                return await self._run(turn, message, method)
-            except asyncio.CancelledError:
-                if turn.stopped is None or turn.shared:
-                    raise
-                raise turn.stopped from None  # so that its span shows the reason
-
-    async def _run(self, turn: Turn, message: Message, method: Method | None) -> Any:
-        """Run the method, commit its writes, and return its result."""
-        pending = self.sharing.pending
-        if pending is not None and turn.earlier_commit is None:  # it may read only committed state
-            await (pending.ended.wait() if turn.shared else pending.flush())
-            await self._wait_for_ownership(turn)
-        if message.options is not None:
-            self.host.handled_tells.check(message)
-        request_id = None
-        if message.options is not None and "request_id" in message.options and not turn.shared:
-            request_id, names = str(message.options["request_id"]), method.names if method else ()
-            until = self.host.now() + COMMIT_TIMEOUT_S
-            first = await self.state.once().find(request_id, message.method, names, until)
-            if first is not None:
-                return first.value
-        if method is None:
-            assert message.work is not None
-            value: Any = await message.work(self.agent)
-        else:
-            if method.durable is None:
-                message.timing = method.timing
-            if message.body is not None:
-                message.args, message.kwargs = decode_call(message.body)
-                message.body = None
-            args, kwargs = message.args, message.kwargs
-            if method.signature is not None:
-                args, kwargs = method.signature.read(args, kwargs)
-            if method.durable is None:  # a durable method only starts its run in this turn
-                turn.advance(RUNNING)
-            value = method.function(self.agent, *args, **kwargs)
-            if method.waits:
-                value = await value
-            if method.signature is not None and message.kind == "ask":
-                method.signature.check_answer(value)
-            if self.sharing.flood and not turn.shared:
-                self.sharing.flood.on_returned(method.name, self.host.now() - turn.started_at)
-        if turn.stopped is not None:  # the method ignored the cancellation
-            raise turn.stopped
-        turn.advance(RETURNED)
-        # A remote result is encoded for the reply, but that is too late to roll the turn back.
-        is_checked = message.origin is None or turn.buffer is not None
-        if is_checked and message.kind == "ask" and not is_simple(value):
-            value = isolated_answer(value, f"agent {self.name!r}, {message.method}")
-        if request_id is not None:
-            self.state.once().keep(request_id, value, turn)
-        if turn.buffer is not None or turn.marks:
-            has_waited = turn.earlier_commit or message.came_at < self.sharing.last_ended_at
-            if not ((has_waited or self.mailbox.queue) and await self.sharing.join(turn)):
-                await self.commit(turn)
-        elif not self.holds:  # another activation may have made the result stale
-            await self._wait_for_ownership(turn)
-        return value
-
-    async def _wait_for_ownership(self, turn: Turn) -> float:
+    async def wait_for_ownership(self, turn: Turn) -> float:
         """Wait until no other host can be running the agent. Returns the commit's deadline."""
         host = self.host
         until = host.now() + COMMIT_TIMEOUT_S
@@ -764,11 +417,11 @@ class Activation:
                 f"agent {self.name!r} is read-only while its host {self.host_id!r} cannot reach a "
                 "majority; the turn was rolled back"
             )
-        until = await self._wait_for_ownership(turn)
+        until = await self.wait_for_ownership(turn)
         if turn.before_commit is not None:
             for wait_for_arrival in turn.before_commit.values():
                 await wait_for_arrival()
-            await self._wait_for_ownership(turn)
+            await self.wait_for_ownership(turn)
         buffer = self.state.begin(turn)
         turn.advance(COMMITTING)
         began = self.host.now()
@@ -777,61 +430,13 @@ class Activation:
         self.commits += 1
         self.commits_s = (*self.commits_s[1:], self.host.now() - began)
 
-    def _roll_back(self, turn: Turn) -> None:
+    def roll_back(self, turn: Turn) -> None:
+        """Discard the writes of a turn."""
         if turn.buffer is not None:
             turn.buffer.rollback()
 
-    def _begin_shared(self, message: Message, method: Method) -> None:
-        turn = message.shared_turn = Turn(self, message, 0.0, shared=True)
-        self.shared_started += 1
-        work = self._shared(turn, message, method)
-        name = f"agent {self.name} {message.method}"
-        self.shared_turns[turn] = start_task(self.host.context.loop, work, name=name)
-
-    async def _shared(self, turn: Turn, message: Message, method: Method) -> None:
-        current_turn.set(turn)
-        if message.chain:  # the caller's task may have created this one
-            belong_to(self)
-        now, gate, ok = self.host.now, self._gate, False
-        at = began = now()
-        try:
-            if at > gate.probe_at or gate.closed or self.at_gate:
-                await gate.enter(self, at)
-                at = now()
-            if message.ended or self.mailbox.expire(message, at):
-                return
-            turn.started_at = at
-            run = self._run if message.options is None and not in_use() else self._run_seen
-            work, meter = run(turn, message, method), self.meter
-            if gate.closed or self.cpu_s > PROBE_INTERVAL_S or len(self.shared_turns) > 1:
-                work = gate.drive(self, turn, work)
-            ok, value = True, await (work if meter is None else meter.drive(work))
-            self._end(message, True, value)
-        except BaseException as error:  # any exception ends the turn, but not the host
-            if turn.stopped is not None:
-                self._end(message, False, turn.stopped)
-            elif self.status not in OVER:
-                self._end(message, False, label_error(turn, as_agent_error(error)))
-            elif turn.started_at:
-                self._end(message, False, self._cut_short(turn))
-            if not self._is_own(error):
-                raise
-        finally:
-            turn.close()
-            self.shared_turns.pop(turn, None)
-            if message.shared_turn is turn:  # otherwise it was rerouted to a later activation
-                message.shared_turn = None
-            at = self.last_active = now()
-            if self.mailbox.backlog or gate.is_saturated:
-                self.mailbox.admission().on_finish(ticket_of(message), began, at)
-            if message.timing is not None:
-                message.timing.add(at - message.came_at, ok)
-            if at > gate.round_ends_at and gate.is_probing:
-                gate.closed = True
-            if self.on_progress is not None:
-                self.on_progress(None)
-
-    def _end(self, message: Message, ok: bool, value: object) -> None:
+    def end_message(self, message: Message, ok: bool, value: object) -> None:
+        """Report the outcome of a message. A tell that has failed becomes a dead letter."""
         if self.outbox.items:  # the host's `nudge` may come later than this reply
             self.outbox.drain()
         if message.options is not None:
@@ -847,7 +452,7 @@ class Activation:
                 self.host.on_corrupt(self, value)
         message.end(ok, value)
 
-    def _cut_short(self, turn: Turn) -> QuorateError:
+    def error_of_ending(self, turn: Turn) -> QuorateError:
         """Return the error for the caller of a turn that was ended from outside."""
         if turn.stopped is not None:
             return turn.stopped
@@ -860,13 +465,13 @@ class Activation:
     def interrupt(self, turn: Turn, why: str) -> None:
         """Interrupt and roll back a turn that took too long, and notify its caller."""
         turn.until, turn.interrupted_at = 0.0, self.host.now()
-        if self.turn is not turn or self._pump is None:
+        if self.turn is not turn or self.loop_task is None:
             return
         text = f"agent {self.name!r}, {turn.message.method}: {why}"
         turn.stopped = (
             OutcomeUnknown(text) if turn.is_committing else Timeout(f"{text}; rolled back")
         )
-        self._pump.cancel()
+        self.loop_task.cancel()
 
     def cancel(self, message: Message, why: str) -> None:
         """Cancel an ask: skip it if it has not started, and otherwise roll its turn back.
@@ -882,7 +487,7 @@ class Activation:
 
     def _stop(self, turn: Turn, error: QuorateError) -> None:
         """End the turn and roll it back, unless it is being committed; its caller gets `error`."""
-        task = self.shared_turns.get(turn, self._pump)
+        task = self.shared_turns.get(turn, self.loop_task)
         if task is not None and not turn.is_committing and turn.stopped is None:
             turn.stopped = error
             task.cancel()
@@ -917,10 +522,6 @@ class Activation:
                 return turn
         return message.shared_turn if message.shared_turn in self.shared_turns else None
 
-    def stop_after_turn(self, reason: str) -> None:
-        """Make the agent stop itself when the current turn has ended."""
-        self._stop_reason = reason
-
     # --- shutdown ---------------------------------------------------------------------------------
 
     def drop(self, happening: LifecycleEvent | None) -> list[Message]:
@@ -929,13 +530,13 @@ class Activation:
             self.become(happening)
         if (pending := self.sharing.pending) is not None:
             pending.task.cancel()
-            pending.end(self._cut_short(pending.turn))
-        if self._pump is not None and self._pump is not asyncio.current_task():
-            self._pump.cancel()
+            pending.end(self.error_of_ending(pending.turn))
+        if self.loop_task is not None and self.loop_task is not asyncio.current_task():
+            self.loop_task.cancel()
             turn = self.turn
             if turn is not None and turn.is_committing and turn.message.kind == "ask":
                 # Before the task has ended, a deadline would find no turn and deny the commit.
-                self._end(turn.message, False, label_error(turn, self._cut_short(turn)))
+                self.end_message(turn.message, False, label_error(turn, self.error_of_ending(turn)))
         waiting: list[Message] = []
         for turn, task in list(self.shared_turns.items()):
             if not turn.started_at and not turn.message.ended:
@@ -960,7 +561,7 @@ class Activation:
     def tasks(self) -> list[asyncio.Task[None]]:
         """Return the activation's tasks, which may have finished."""
         pending = self.sharing.pending
-        tasks = self._pump, pending and pending.task, *self.shared_turns.values()
+        tasks = self.loop_task, pending and pending.task, *self.shared_turns.values()
         return [task for task in tasks if task is not None]
 
     def describe(self) -> dict[str, Any]:

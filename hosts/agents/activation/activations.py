@@ -28,10 +28,12 @@ from quorate.core.errors import (
 )
 from quorate.core.tasks import end_tasks, resolve, start_task
 from quorate.core.time_slicing import in_slices
+from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.handled_tells import HandledTells
 from quorate.hosts.agents.activation.thread_pools import Pools
+from quorate.hosts.agents.activation.turn_runner import start_shared
 from quorate.hosts.agents.activation.yielding import TurnGate
 from quorate.hosts.model.failed_starts import reason_of
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status
@@ -105,6 +107,7 @@ class Activations:
         self.crashes = Crashes(self.context, self.bindings, self.lease)
         self.may_act = self.lease.valid
         self.wait_valid = self.lease.wait_valid
+        self.start_shared = start_shared
         self.open_state = self.states.open
         self.services: Any = None
         self.is_stopping = False
@@ -179,7 +182,7 @@ class Activations:
         _, activation.restored = self._checkpoints.pop(key, (0, None))
         self.live[record.name] = activation
         self._counts["brought_up"] += 1
-        activation.start(self.crashes.on_activation(activation))
+        message_loop.start(activation, self.crashes.on_activation(activation))
         return activation
 
     def prepare(self, name: str, life: int, epoch: int, checkpoint: Any) -> None:

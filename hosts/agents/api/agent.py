@@ -61,7 +61,7 @@ def _services(activation: Activation) -> AgentServices:
 
 async def _stop(activation: Activation, reason: str) -> None:
     await wait_for_earlier_turns()
-    activation.stop_after_turn(reason)
+    activation.stop_reason = reason
 
 
 class Agent(AgentHooks):

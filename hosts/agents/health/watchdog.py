@@ -21,7 +21,7 @@ from collections.abc import Callable
 from types import CodeType, FrameType
 from typing import Any, Final, NamedTuple
 
-from quorate.hosts.agents.activation.activation import Activation
+from quorate.hosts.agents.activation.turn_runner import run_method
 
 LIMIT_S: Final = 0.1
 ASK_S: Final = 0.05
@@ -39,7 +39,7 @@ AGAIN_S: Final = 10.0
 """The minimum interval between reports of the same method. Every stall is still counted."""
 _ASYNC: Final = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 _SELECT: Final = selectors.DefaultSelector.select.__code__
-_TURN: Final = Activation._run.__code__  # pyright: ignore[reportPrivateUsage]
+_TURN: Final = run_method.__code__
 
 log = logging.getLogger("quorate.watchdog")
 
@@ -227,7 +227,7 @@ def _turn_of(innermost: FrameType) -> tuple[str, str]:
     while frame is not None:
         if frame.f_code is _TURN:
             known = frame.f_locals
-            return str(known["self"].name), str(known["message"].method)
+            return str(known["activation"].name), str(known["message"].method)
         frame = frame.f_back
     return "", ""
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 from quorate.core.codec import decode_value
 from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
+from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.state.deduplication import Answer, encoded
@@ -90,7 +91,7 @@ class AnonymousAgents:
         activation.state = cast(Any, NoState())
         self._alive[name] = host.live[name] = activation
         self._tie(name)
-        activation.start()
+        message_loop.start(activation)
         try:
             await activation.brought_up
         except BaseException:

@@ -31,6 +31,7 @@ from quorate.core.errors import CircularAsk
 from quorate.core.retry import backoff_s
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
+from quorate.hosts.agents.activation.turn_runner import overtake
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -240,7 +241,7 @@ class DeadlockDetector:
             if not _waits(message) or message.chain[-1] != path[-2]:
                 continue
             if activation.may_overtake(message):
-                activation.overtake(message)
+                overtake(activation, message)
             else:
                 self.found += 1
                 self.last.append((self._wall(), activation.name, " > ".join(path)))

@@ -173,7 +173,7 @@ def test_nothing_leaks_into_the_next_turn():
 @pytest.mark.parametrize(
     ("left_out", "scenario", "found"),
     [
-        ("hosts.agents.activation.activation.in_use", one_after_the_other, "leaked"),
+        ("hosts.agents.activation.turn_runner.in_use", one_after_the_other, "leaked"),
         ("core.tracing.clear", one_after_the_other, "leaked"),
         ("hosts.agents.reminders.metadata.keep", through_everything, r"lost in \['reminder'\]"),
         ("hosts.agents.runs.local_runs.capture", through_everything, r"lost in \['step'"),

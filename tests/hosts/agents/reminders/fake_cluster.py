@@ -17,6 +17,7 @@ from quorate.core.errors import AgentNotFound, Fenced, Moved, QuorateError, Star
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
+from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.handled_tells import HandledTells
@@ -222,7 +223,7 @@ class MiniEngine:
         me: Any = self
         made = Activation(me, record, self.classes.find(record.kind), spec_of(record.spec))
         self.live[name] = made
-        made.start()
+        message_loop.start(made)
         return made
 
     # --- notifications ----------------------------------------------------------------------------

@@ -1,0 +1,221 @@
+"""The task of an activation: it brings the agent up, and then takes messages from its mailbox.
+
+Invariant: a message leaves the mailbox only while the host may act for the agent, no move has
+paused it, and no shared commit is in flight.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.core.errors import UsageError
+from quorate.core.tasks import resolve, retrieve_error, start_task
+from quorate.hosts.agents.activation.activation import OVER, Activation
+from quorate.hosts.agents.activation.failed_turns import counts
+from quorate.hosts.agents.activation.turn_runner import is_agents_error, run_exclusive, start_shared
+from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S, ROUND_S, SMOOTHING_RATIO
+from quorate.hosts.model.hooks import AgentHooks
+from quorate.hosts.model.lifecycle import NO_MOVE, LifecycleEvent
+from quorate.hosts.model.log_context import belong_to
+from quorate.hosts.model.message import Message, Work
+from quorate.hosts.model.turn import RUNNING, Turn
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.crashes import Guard
+
+LOOP_ENDS_S: Final = 0.5
+"""The delay before a cancelled hook counts as failed, in case the event loop is shutting down."""
+
+
+def start(activation: Activation, guard: Guard | None = None) -> None:
+    """Begin the activation. `guard` counts the crashes of its hooks."""
+    _start_task(activation, _live(activation, guard))
+
+
+def _start_task(activation: Activation, work: Coroutine[Any, Any, None]) -> None:
+    name = f"agent {activation.name}"
+    activation.loop_task = start_task(activation.host.context.loop, work, name=name)
+
+
+# --- coming up ------------------------------------------------------------------------------------
+
+
+async def _live(activation: Activation, guard: Guard | None) -> None:
+    """Bring the agent up, and handle its messages until the activation ends."""
+    host = activation.host
+    belong_to(activation)
+    try:
+        await _come_up(activation, guard)
+        if guard is not None:
+            guard.finish()
+    except BaseException as error:
+        if is_agents_error(activation, error):
+            _fail_start(activation, error, guard)
+            return
+        if isinstance(error, asyncio.CancelledError) and activation.alive:
+            host.context.loop.call_later(LOOP_ENDS_S, _fail_if_alive, activation, error, guard)
+        raise
+    finally:
+        if guard is not None:
+            guard.pause()
+    await _handle_messages(activation)
+
+
+def _fail_start(activation: Activation, error: BaseException, guard: Guard | None) -> None:
+    activation.host.on_start_failed(activation, error)
+    if guard is not None and guard.is_given_up:
+        activation.host.context.loop.call_soon(guard.finish)  # after the failure has been proposed
+
+
+def _fail_if_alive(activation: Activation, error: BaseException, guard: Guard | None) -> None:
+    if activation.alive:
+        _fail_start(activation, error, guard)
+
+
+async def _come_up(activation: Activation, guard: Guard | None) -> None:
+    """Open the state, and run the hooks that precede the first message."""
+    host = activation.host
+    cls = activation.cls.cls
+    if not activation.anonymous:
+        activation.state = await host.open_state(
+            activation,
+            keep_state=cls.keep_state,
+            consistency=cls.consistency,
+            bytes_max=cls.state_bytes_max,
+        )
+    activation.start_counts = True
+    if guard is not None:
+        await guard.admit()
+        await guard.start()
+    await activation.wait_holds()
+    activation.agent.__init__()
+    overrides = activation.cls.overrides
+    if activation.restored is not None:
+        value, local = activation.restored
+        activation.restored = None
+        if local:
+            activation.state.local.load(local)
+        if value is not None and "on_restore" in overrides:
+            await activation.agent.on_restore(value)
+    repair = host.repair_of(activation)
+    if repair is not None:
+        await _run_hook(activation, repair, "restore", [])
+    if activation.record.status == "starting":
+        marks = [] if activation.anonymous else [["started"]]
+        await _run_hook(activation, lambda agent: agent.on_start(), "on_start", marks)
+    if "on_activate" in overrides:
+        await _run_hook(activation, lambda agent: agent.on_activate(), "on_activate", [])
+    activation.become(LifecycleEvent.STARTED)
+    resolve(activation.brought_up)
+    host.on_started(activation)
+
+
+async def _run_hook(activation: Activation, work: Work, label: str, marks: list[list[Any]]) -> None:
+    """Run a hook as a turn, and propagate its exception."""
+    turns: list[Turn] = []
+
+    async def run(agent: AgentHooks) -> None:
+        assert activation.turn is not None
+        turns.append(activation.turn)
+        activation.turn.advance(RUNNING)
+        await work(agent)
+
+    message = Message("call", label)
+    message.work = run
+    failed: list[BaseException] = []
+    message.on_end = lambda error: None if error is None else failed.append(error)
+    await activation.wait_holds()
+    await run_exclusive(activation, message, None, activation.host.now(), marks)
+    if failed:
+        activation.start_counts = any(counts(turn, failed[0]) for turn in turns)
+        raise failed[0]
+
+
+# --- handling messages ----------------------------------------------------------------------------
+
+
+async def _handle_messages(activation: Activation) -> None:
+    """Handle the messages in the mailbox, one at a time."""
+    host = activation.host
+    mailbox = activation.mailbox
+    gate = host.gate
+    has_passed_gate = False
+    shared_batch_s = 0.0
+    # Each wait is followed by `continue`, because anything may have changed meanwhile.
+    while activation.status not in OVER:  # a turn may have swallowed the cancellation
+        if not mailbox.queue or activation.move is not NO_MOVE or not activation.holds:
+            mailbox.on_idle()
+            activation.wake_up = host.context.loop.create_future()
+            await activation.wake_up
+            activation.wake_up = None
+            continue
+        if (pending := activation.sharing.pending) is not None and pending.sealed.is_set():
+            await pending.flush()
+            continue
+        now = host.now()
+        if (now > gate.probe_at or gate.closed) and not has_passed_gate:
+            await gate.enter(activation, now)  # other agents of a busy host go first
+            has_passed_gate = True
+            continue
+
+        message = mailbox.pop(now)
+        method = None if message.work is not None else activation.cls.methods.get(message.method)
+        if message.ended:
+            if method is not None and method.durable is None:
+                method.timing.add(now - message.came_at, False)
+            continue
+        has_passed_gate = False  # only now: dropping an expired message must not cost a turn
+        if method is None and message.work is None:
+            _refuse_unknown_method(activation, message)
+            continue
+        if method is not None and method.shared:
+            start_shared(activation, message, method)
+            shared_batch_s += activation.cpu_s or PROBE_INTERVAL_S
+            if mailbox.queue and shared_batch_s > ROUND_S:
+                shared_batch_s = 0.0
+                await _let_shared_turns_run(activation)
+        else:
+            try:
+                await run_exclusive(activation, message, method, now)
+            except (asyncio.CancelledError, KeyboardInterrupt):
+                assert activation.loop_task is not None
+                activation.loop_task.add_done_callback(partial(_restart, activation))
+                raise
+
+        if activation.stop_reason is not None:
+            if activation.sharing.pending is not None:
+                await activation.sharing.pending.flush()
+            host.on_stops_itself(activation, activation.stop_reason)
+            return
+        if activation.throttle_s:
+            await asyncio.sleep(activation.throttle_s)
+
+
+def _refuse_unknown_method(activation: Activation, message: Message) -> None:
+    try:
+        activation.cls.method(message.method)
+    except UsageError as error:  # it names the methods that exist
+        activation.end_message(message, False, error)
+
+
+async def _let_shared_turns_run(activation: Activation) -> None:
+    """Pause between two batches of shared turns, because only waiting calls can be refused."""
+    await asyncio.sleep(min(activation.cpu_s or PROBE_INTERVAL_S, ROUND_S))
+    if not activation.host.gate.closed:  # these calls wait instead of computing
+        activation.cpu_s *= 1 - SMOOTHING_RATIO
+
+
+def _restart(activation: Activation, ended: asyncio.Task[None]) -> None:
+    """Restart the message loop if a method has cancelled the agent's own task."""
+    retrieve_error(ended)  # already reported to the caller
+    if activation.loop_task is not ended or activation.status in OVER:
+        return
+    if activation.on_progress is not None:
+        activation.on_progress(None)
+    if activation.stop_reason is not None:
+        activation.host.on_stops_itself(activation, activation.stop_reason)
+    else:
+        _start_task(activation, _handle_messages(activation))

@@ -1,0 +1,331 @@
+"""Runs the turn of one message: its method, its commit and its reply.
+
+Invariants:
+
+- One exclusive turn runs at a time. Its changes are committed atomically after its method returns,
+  and before the reply is sent. Waiting turns may share a commit: see `shared_commit.py`.
+- Shared turns start in mailbox order, may overlap with later turns, and change nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from quorate.core.background_calls import call_context
+from quorate.core.errors import OutcomeUnknown
+from quorate.core.tasks import start_task
+from quorate.core.tracing import CARRIED, in_use
+from quorate.core.value_checks import is_simple
+from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
+from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
+from quorate.hosts.agents.activation.mailbox import ticket_of
+from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
+from quorate.hosts.model.classes import Method
+from quorate.hosts.model.envelope import decode_call, isolated_answer
+from quorate.hosts.model.lifecycle import Status
+from quorate.hosts.model.log_context import belong_to, working
+from quorate.hosts.model.message import Message
+from quorate.hosts.model.turn import (
+    COMMITTING,
+    ENDED,
+    HELD,
+    RETURNED,
+    RUNNING,
+    Mark,
+    Turn,
+    current_turn,
+)
+from quorate.hosts.user_code.failures import as_agent_error
+
+# --- exclusive turns ------------------------------------------------------------------------------
+
+
+async def run_exclusive(
+    activation: Activation,
+    message: Message,
+    method: Method | None,
+    began: float,
+    marks: list[Mark] | None = None,
+) -> None:
+    """Run a turn in the task of the message loop, and reply or leave that to a shared commit.
+
+    `method` is None for the host's own work. An error of the turn goes to its caller. Only the end
+    of the task itself, such as its cancellation, is raised.
+    """
+    turn = _open_exclusive(activation, message, method, began)
+    if marks:
+        turn.marks = marks
+    is_plain = message.options is None and not in_use()
+    work = (run_method if is_plain else _run_guarded)(activation, turn, message, method)
+    gate = activation.host.gate
+    # Measuring would slow down short turns, and a hook says nothing about the methods.
+    is_measured = gate.closed or activation.cpu_s > PROBE_INTERVAL_S
+    if is_measured and activation.status is not Status.STARTING:
+        work = gate.drive(activation, turn, work)
+    if activation.meter is not None:
+        work = activation.meter.drive(work)
+    ok = True
+    try:
+        value = await work
+    except BaseException as error:  # any exception ends the turn, but not the agent
+        ok = False
+        if turn.stopped is not None and not isinstance(error, GeneratorExit):
+            value = turn.stopped
+            assert activation.loop_task is not None
+            activation.loop_task.uncancel()
+        elif is_agents_error(activation, error):
+            value = as_agent_error(error)
+        else:
+            _break_off(activation, turn, error)
+            raise
+        label_error(turn, value)
+        activation.roll_back(turn)
+    finally:
+        if turn.earlier_commit is not None:
+            call_context.set(None)
+    _close_exclusive(activation, turn, ok, value)
+
+
+def _open_exclusive(
+    activation: Activation, message: Message, method: Method | None, began: float
+) -> Turn:
+    """Create the activation's current turn, behind the pending commit if it may overlap with it."""
+    assert activation.turn is None
+    turn = activation.turn = Turn(activation, message, began, shared=False)
+    limit_s = activation.cls.cls.turn_timeout_s
+    if method is not None and method.timeout_s is not None:
+        limit_s = method.timeout_s
+    if limit_s is not None:
+        turn.until = began + limit_s
+    pending = activation.sharing.pending
+    if pending is not None and activation.sharing.may_overlap(message):
+        assert not pending.sealed.is_set()
+        turn.earlier_commit = pending
+        activation.state.begin(turn).earlier = pending.buffer
+        call_context.set(activation.outbox)
+    activation.host.running[activation] = None
+    current_turn.set(turn)
+    return turn
+
+
+def _close_exclusive(activation: Activation, turn: Turn, ok: bool, value: object) -> None:
+    """End the current turn. Its outcome waits if it may have read uncommitted writes."""
+    host = activation.host
+    pending = activation.sharing.pending
+    turn.close(ENDED if pending is None else HELD)
+    activation.turn = None
+    host.running.pop(activation, None)
+    current_turn.set(None)
+    now = activation.last_active = host.now()
+    activation.turns += 1
+    activation.busy_s += now - turn.started_at
+    gate = host.gate
+    if now > gate.round_ends_at and gate.is_probing:
+        gate.closed = True
+    if activation.mailbox.backlog or gate.is_saturated:
+        activation.mailbox.admission().on_finish(ticket_of(turn.message), turn.started_at, now)
+    if pending is not None:
+        pending.hold(turn, ok, value)
+    else:
+        activation.reply(turn.message, ok, value)
+
+
+def _break_off(activation: Activation, turn: Turn, error: BaseException) -> None:
+    """Clean up a turn whose task is ending."""
+    activation.host.running.pop(activation, None)
+    if isinstance(error, GeneratorExit):
+        return  # the loop is closed, so there is nobody to notify
+    activation.roll_back(turn)
+    turn.close()
+    activation.turn = None
+    if activation.status in OVER:
+        failure = label_error(turn, activation.error_of_ending(turn))
+    elif turn.closed_in is COMMITTING:
+        failure = OutcomeUnknown(f"agent {activation.name!r} was interrupted during the commit")
+    else:
+        failure = as_agent_error(error)
+    activation.end_message(turn.message, False, failure)
+
+
+# --- shared turns ---------------------------------------------------------------------------------
+
+
+def start_shared(activation: Activation, message: Message, method: Method) -> None:
+    """Start the turn of a `@shared` method in a task of its own."""
+    turn = message.shared_turn = Turn(activation, message, 0.0, shared=True)
+    activation.shared_started += 1
+    work = _run_shared(activation, turn, message, method)
+    name = f"agent {activation.name} {message.method}"
+    activation.shared_turns[turn] = start_task(activation.host.context.loop, work, name=name)
+
+
+def overtake(activation: Activation, message: Message) -> None:
+    """Start a waiting ask for which `may_overtake` is true."""
+    activation.mailbox.remove(message)
+    start_shared(activation, message, activation.cls.methods[message.method])
+
+
+async def _run_shared(activation: Activation, turn: Turn, message: Message, method: Method) -> None:
+    current_turn.set(turn)
+    if message.chain:  # the caller's task may have created this one
+        belong_to(activation)
+    host = activation.host
+    gate = host.gate
+    ok = False
+    now = began = host.now()
+    try:
+        if now > gate.probe_at or gate.closed or activation.at_gate:
+            await gate.enter(activation, now)
+            now = host.now()
+        if message.ended or activation.mailbox.expire(message, now):
+            return
+        turn.started_at = now
+        is_plain = message.options is None and not in_use()
+        work = (run_method if is_plain else _run_guarded)(activation, turn, message, method)
+        if gate.closed or activation.cpu_s > PROBE_INTERVAL_S or len(activation.shared_turns) > 1:
+            work = gate.drive(activation, turn, work)
+        if activation.meter is not None:
+            work = activation.meter.drive(work)
+        value = await work
+        ok = True
+        activation.end_message(message, True, value)
+    except BaseException as error:  # any exception ends the turn, but not the host
+        if turn.stopped is not None:
+            activation.end_message(message, False, turn.stopped)
+        elif activation.status not in OVER:
+            activation.end_message(message, False, label_error(turn, as_agent_error(error)))
+        elif turn.started_at:
+            activation.end_message(message, False, activation.error_of_ending(turn))
+        if not is_agents_error(activation, error):
+            raise
+    finally:
+        turn.close()
+        activation.shared_turns.pop(turn, None)
+        if message.shared_turn is turn:  # otherwise it was rerouted to a later activation
+            message.shared_turn = None
+        now = activation.last_active = host.now()
+        if activation.mailbox.backlog or gate.is_saturated:
+            activation.mailbox.admission().on_finish(ticket_of(message), began, now)
+        if message.timing is not None:
+            message.timing.add(now - message.came_at, ok)
+        if now > gate.round_ends_at and gate.is_probing:
+            gate.closed = True
+        if activation.on_progress is not None:
+            activation.on_progress(None)
+
+
+# --- the method and its commit --------------------------------------------------------------------
+
+
+async def _run_guarded(
+    activation: Activation, turn: Turn, message: Message, method: Method | None
+) -> Any:
+    """Run the method, and count the crashes of a message that may have crashed a host before."""
+    options = message.options or {}
+    if RESENT in options and not (activation.anonymous or activation.degraded):
+        async with activation.host.crashes.around_turn(turn, str(options[RESENT])):
+            return await _run_traced(activation, turn, message, method, options)
+    return await _run_traced(activation, turn, message, method, options)
+
+
+async def _run_traced(
+    activation: Activation,
+    turn: Turn,
+    message: Message,
+    method: Method | None,
+    options: dict[str, Any],
+) -> Any:
+    """Run the method with the message's context, and without context left by earlier turns."""
+    carried = options.get(CARRIED)
+    id_ = str(options.get("request_id", ""))
+    if not (carried or id_ or in_use()):
+        return await run_method(activation, turn, message, method)
+    kind = "server" if message.kind == "ask" else "consumer"
+    with working(activation, "" if method is None else method.name, carried, id_, kind):
+        try:
+            return await run_method(activation, turn, message, method)
+        except asyncio.CancelledError:
+            if turn.stopped is None or turn.shared:
+                raise
+            raise turn.stopped from None  # so that its span shows the reason
+
+
+async def run_method(
+    activation: Activation, turn: Turn, message: Message, method: Method | None
+) -> Any:
+    """Run the method, commit its writes, and return its result."""
+    pending = activation.sharing.pending
+    if pending is not None and turn.earlier_commit is None:  # it may read only committed state
+        await (pending.ended.wait() if turn.shared else pending.flush())
+        await activation.wait_for_ownership(turn)
+    request_id = None
+    if message.options is not None:
+        activation.host.handled_tells.check(message)
+        if "request_id" in message.options and not turn.shared:
+            request_id = str(message.options["request_id"])
+            names = method.names if method else ()
+            until = activation.host.now() + COMMIT_TIMEOUT_S
+            first = await activation.state.once().find(request_id, message.method, names, until)
+            if first is not None:
+                return first.value
+
+    if method is None:
+        assert message.work is not None
+        value: Any = await message.work(activation.agent)
+    else:
+        value = _call(activation, turn, method)
+        if method.waits:
+            value = await value
+        if method.signature is not None and message.kind == "ask":
+            method.signature.check_answer(value)
+        if (flood := activation.sharing.flood) and not turn.shared:
+            flood.on_returned(method.name, activation.host.now() - turn.started_at)
+    if turn.stopped is not None:  # the method ignored the cancellation
+        raise turn.stopped
+    turn.advance(RETURNED)
+
+    # A remote result is encoded for the reply, but that is too late to roll the turn back.
+    is_checked = message.origin is None or turn.buffer is not None
+    if is_checked and message.kind == "ask" and not is_simple(value):
+        value = isolated_answer(value, f"agent {activation.name!r}, {message.method}")
+    if request_id is not None:
+        activation.state.once().keep(request_id, value, turn)
+    if turn.buffer is not None or turn.marks:
+        has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
+        if not ((has_waited or activation.mailbox.queue) and await activation.sharing.join(turn)):
+            await activation.commit(turn)
+    elif not activation.holds:  # another activation may have made the result stale
+        await activation.wait_for_ownership(turn)
+    return value
+
+
+def _call(activation: Activation, turn: Turn, method: Method) -> Any:
+    """Decode the arguments, and return what the method's function returns for them."""
+    message = turn.message
+    if method.durable is None:
+        message.timing = method.timing
+    if message.body is not None:
+        message.args, message.kwargs = decode_call(message.body)
+        message.body = None
+    args = message.args
+    kwargs = message.kwargs
+    if method.signature is not None:
+        args, kwargs = method.signature.read(args, kwargs)
+    if method.durable is None:  # a durable method only starts its run in this turn
+        turn.advance(RUNNING)
+    return method.function(activation.agent, *args, **kwargs)
+
+
+def is_agents_error(activation: Activation, error: BaseException) -> bool:
+    """Return whether the error came from the agent's own code, so that its task can continue.
+
+    That excludes Ctrl-C, and a task that is cancelled or closed from outside. A failed
+    `TaskGroup` can make a task look cancelled, so False must still report the failure.
+    """
+    if not isinstance(error, asyncio.CancelledError | GeneratorExit):
+        return not isinstance(error, KeyboardInterrupt)
+    task = asyncio.current_task(activation.host.context.loop)
+    if task is None or task.cancelling():
+        return False
+    return task is activation.loop_task or task in activation.shared_turns.values()
