@@ -215,13 +215,13 @@ def recode(value: object) -> bytes:
 
 
 def _is_one_scalar(data: bytes | bytearray | memoryview) -> bool:
-    """Return whether `data` is exactly one integer or short string.
+    """Return whether `data` is exactly one integer, one short string or None.
 
     No limit of `loads` applies to these, and setting the limits costs more than decoding.
     """
     size = len(data)
     if not size or data[0] >= 0x80:
-        return False
+        return data == b"\xf6"
     info = data[0] & 31
     if data[0] < 0x40:
         return size == (1 if info < 24 else 1 + (1 << info - 24)) and info < 28
