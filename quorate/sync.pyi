@@ -1,4 +1,4 @@
-"""Made from the asynchronous faces by `make stub`: change those."""
+"""Generated from the async API by `make stub`. Do not edit."""
 
 # pyright: reportIncompatibleMethodOverride=false, reportInvalidTypeVarUse=false
 # mypy: disable-error-code="assignment"

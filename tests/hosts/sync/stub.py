@@ -19,7 +19,7 @@ from quorate.hosts.sync.wrapping_rules import TAKE_WORK, is_facade
 from tests.tidy.source import ROOT
 
 PATH = ROOT / "quorate" / "sync.pyi"
-HEAD = '''"""Made from the asynchronous faces by `make stub`: change those."""
+HEAD = '''"""Generated from the async API by `make stub`. Do not edit."""
 
 # pyright: reportIncompatibleMethodOverride=false, reportInvalidTypeVarUse=false
 # mypy: disable-error-code="assignment"
