@@ -145,9 +145,9 @@ class Admission:
         flow.refusing_since = min(flow.refusing_since, now)
         if now >= flow.refusing_since + SUSTAINED_S and flow.credit == math.inf:
             flow.credit, flow.kept_out_at = 1.0, now
-        return self._refusal(
-            f"it has waited for {now - ticket.came_at:.2f} s", ticket.timeout_s / 2
-        )
+        # A retry within the same deadline would arrive after calls that were sent later.
+        retry_after_s = max(ticket.timeout_s / 2, ticket.deadline - now)
+        return self._refusal(f"it has waited for {now - ticket.came_at:.2f} s", retry_after_s)
 
     def on_finish(self, ticket: Ticket, began: float, now: float) -> None:
         """Record that a call which started at `began` has ended, or that its caller gave up."""

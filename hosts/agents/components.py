@@ -148,6 +148,7 @@ class AgentComponents:
             on_asked=lambda activation, message: self.deadlines.agree(activation, message),
             take_stored_tell=lambda *args: self.durable_messages.take_earlier(*args),
             before_stop=lambda activation: self.calls.guaranteed.before_stop(activation),
+            on_extended=lambda agent, ask, wait_s: self.deadlines.tell_terms(agent, ask, wait_s),
             stand_in=lambda record: self.minority.activation_for(record),
         )
 

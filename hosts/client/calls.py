@@ -15,6 +15,7 @@ from typing import Any, cast
 from quorate.core import tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError, Unavailable
+from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
@@ -46,7 +47,13 @@ from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import MESSAGE_BYTES, PATIENT, TELL_KEPT_S, WAITING_BYTES_MAX
+from quorate.hosts.model.message import (
+    MESSAGE_BYTES,
+    PATIENT,
+    TELL_KEPT_S,
+    WAIT_S,
+    WAITING_BYTES_MAX,
+)
 from quorate.hosts.model.signatures import Signature
 
 Call = tuple[str, str, Args, Named, "Named | None"]
@@ -175,8 +182,9 @@ class RemoteCalls:
             {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
         )
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
+        wait_s = travel.pop(WAIT_S, 0)
         if travel.pop(PATIENT, False):
-            travel[PATIENT_OPTION] = 0
+            travel[PATIENT_OPTION] = int(1000 * min(max(0, wait_s), TIMEOUT_MAX_S))
         if known.timeout_s:
             travel["method_s"] = known.timeout_s
         body = encode_call(args, kwargs, method)

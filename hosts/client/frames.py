@@ -57,8 +57,8 @@ ABOUT = 11
 """The first frame to a client that announces 0.2.0 or later: a map with the host's `release`,
 the names of its `calls`, and its `calls_max`. Later releases may add keys."""
 PATIENT_OPTION: Final = "stream"
-"""The option whose presence makes a client's ask `PATIENT`. Earlier releases refuse new options,
-but ignore this one in an ask."""
+"""The option whose presence makes a client's ask `PATIENT`. Its value is `WAIT_S` in
+milliseconds. Earlier releases refuse new options, but ignore this value in an ask."""
 REPLIES: Final = (PIECE, ANSWER, ERROR, DROPPED, HOSTS, LEAVING, HEARTBEAT, ABOUT)
 
 

@@ -35,7 +35,7 @@ from quorate.core.overload_errors import (
     OverloadTimeout,
 )
 from quorate.core.value_checks import is_simple, writable
-from quorate.hosts.model.message import Message, Sender
+from quorate.hosts.model.message import WAIT_S, Message, Sender
 from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.remote_errors import (
     GROUP_DEPTH_MAX,
@@ -188,6 +188,9 @@ def of_message(message: Message, sender: Sender, target: str, epoch: int, now: f
         message.body = encode_call(message.args, message.kwargs, message.method)
     # Hosts share no monotonic clock, so the deadline travels as the time that is left.
     left_ms = max(1, int((message.deadline - now) * 1000))
+    if message.until:
+        assert message.options is not None
+        message.options = {**message.options, WAIT_S: message.until - now}
     return [
         ASK if message.kind == "ask" else TELL,
         message.id,

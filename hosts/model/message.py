@@ -23,6 +23,9 @@ TELL_KEPT_S: Final = 30.0
 PATIENT: Final = "patient"
 """The option of a background ask without a timeout. It must start within the default timeout, and
 then has as long again to finish."""
+WAIT_S: Final = "wait_s"
+"""The option of every background ask: for how many seconds its deadline may be extended while it
+waits for a busy agent. Earlier releases ignore it and refuse the ask, which is then sent again."""
 HELD: Final = "held"
 """The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
 because it arrives in a burst that its sender did not cause."""
@@ -87,6 +90,7 @@ class Message:
         "stops",
         "times_back",
         "timing",
+        "until",
         "work",
     )
 
@@ -107,6 +111,8 @@ class Message:
         self.chain = NOBODY
         self.deadline = 0.0
         """When the sender stops waiting, in monotonic seconds; 0 means never."""
+        self.until = 0.0
+        """The limit of a background ask's deadline (see `WAIT_S`). 0 for any other message."""
         self.future: asyncio.Future[Any] | None = None
         self.options = options
         self.level: str | None = None
@@ -135,6 +141,12 @@ class Message:
         """The shared `Turn` that is handling it, if any."""
         self.work: Work | None = None
         self.on_end: Callable[[BaseException | None], object] | None = None
+
+    def set_deadline(self, now: float, timeout_s: float) -> None:
+        """Start the clock of a message that was just created or received."""
+        self.deadline = now + timeout_s
+        if self.options and WAIT_S in self.options:
+            self.until = now + self.options[WAIT_S]
 
     def size_bytes(self) -> int:
         """Estimate the memory that the message takes while it waits."""

@@ -27,7 +27,7 @@ from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import DISCONNECTED, decode_call
 from quorate.hosts.model.former_names import is_script_alias
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import FOLLOWS, PATIENT
+from quorate.hosts.model.message import FOLLOWS, PATIENT, WAIT_S
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
 
@@ -102,8 +102,9 @@ def opened(
 
 async def ask(call: Call, message: Message) -> tuple[Any, bool]:
     name, method, args, kwargs, options = opened(call, message)
-    if options.pop(PATIENT_OPTION, None) is not None:
+    if (wait_ms := options.pop(PATIENT_OPTION, None)) is not None:
         options[PATIENT] = True
+        options[WAIT_S] = min(wait_ms, 1000 * SECONDS_MAX) / 1000
     if FOLLOWS in options and call.host.runtime.group.machine.command_version < FOLLOWS_VERSION:
         raise Unsupported(f"{NO_MESSAGE_OPTION}: {FOLLOWS}")  # an old host would ignore it
     if "timeout" in options:

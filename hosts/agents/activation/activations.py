@@ -95,6 +95,7 @@ class Activations:
     on_asked: Callable[[Activation, Message], bool]
     take_stored_tell: Callable[[Activation, Message], Message | None]
     before_stop: Callable[[Activation], Awaitable[None]]
+    on_extended: Callable[[Activation, Message, float], None]
     stand_in: Callable[[AgentRecord], Activation | None]
 
     def __post_init__(self) -> None:

@@ -1,7 +1,8 @@
 """The mailbox of an activation: which messages may wait in it, and which are refused.
 
 The admission rule refuses only asks. Tells, guaranteed messages and the host's own work have no
-caller that gives up.
+caller that gives up. A background ask keeps its place instead: its deadline is extended for as long
+as the agent makes progress, up to `Message.until`.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.envelope import MAILBOX_IS_FULL
+from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import BEHIND, FOLLOWS, HELD, PATIENT, WAITING_BYTES_MAX, Message
 from quorate.hosts.model.turn import Turn
 
@@ -28,6 +30,10 @@ STANDING_S: Final = 0.05
 """A mailbox has a backlog once a message has waited this long. Until then nothing is recorded."""
 RECOUNT_PER_MESSAGE_S: Final = 2e-5
 """The pause between two scans of a full mailbox, for each message in it."""
+PATIENCE_RATIO: Final = 0.25
+"""A background ask is looked at again after this share of the time that its caller still waits."""
+ANY_AGENT: Final = "*"
+"""No name of an agent contains this character."""
 EMPTY: Final[deque[Message]] = deque(maxlen=0)
 """A shared empty queue for idle agents, because even an empty deque takes 760 bytes."""
 
@@ -47,6 +53,39 @@ def _is_follower(message: Message) -> bool:
     return FOLLOWS in (message.options or ())
 
 
+def with_background_last(messages: list[Message]) -> list[Message]:
+    """Let other senders pass the background asks, except for the first, which would starve."""
+    ahead: list[Message] = []
+    behind: list[Message] = []
+    delayed: set[str] = set()
+    is_past_first = False
+    for message in messages:
+        senders = _senders_of(message)
+        if (message.until and is_past_first) or not delayed.isdisjoint(senders):
+            delayed.update(senders)
+            if message.sender is not None and message.sender.name:
+                delayed.add(ANY_AGENT)
+            behind.append(message)
+        else:
+            is_past_first = is_past_first or bool(message.until)
+            ahead.append(message)
+    return ahead + behind
+
+
+def _senders_of(message: Message) -> tuple[str, ...]:
+    """Return the senders from which a message may have come."""
+    sender = message.sender
+    if sender is None:  # a stored tell or an `on_down` notice does not name its agent
+        return (ANY_AGENT,)
+    if sender.name:
+        return (sender.name,)
+    background, foreground = f"*background {sender.host}", f"*foreground {sender.host}"
+    if message.until:
+        return (background,)
+    is_plain_ask = deadline_of(message) < math.inf and STREAM not in (message.options or ())
+    return (foreground,) if is_plain_ask else (background, foreground)
+
+
 class MailboxHost(Protocol):
     """The services that a mailbox needs from its host."""
 
@@ -61,6 +100,10 @@ class MailboxHost(Protocol):
 
     def take_stored_tell(self, activation: Any, message: Message, /) -> Message | None:
         """Return the turn that must precede a message with the option `BEHIND`, if there is one."""
+        ...
+
+    def on_extended(self, activation: Any, message: Message, wait_s: float, /) -> None:
+        """Set the deadline of an ask to `wait_s` from now, here and on its caller's host."""
         ...
 
 
@@ -121,16 +164,17 @@ class Mailbox:
         has_terms = message.options or owner.cls.terms
         if has_terms and message.kind == "ask" and not owner.host.on_asked(owner, message):
             return False
-        is_busy = self.queue and (self.backlog or owner.host.gate.is_saturated)
+        is_busy = (
+            self.queue and not message.until and (self.backlog or owner.host.gate.is_saturated)
+        )
         if is_busy and (refusal := self.admission().on_arrival(ticket_of(message))):
             message.fail(self._as_full(refusal))
             return False
-        may_wait = message.origin and (
+        may_wait = (message.origin or message.until) and (
             self.queue or owner.has_exclusive_turns or owner.host.gate.closed
         )
-        if may_wait and (notice_at := ticket_of(message).notice_at) < math.inf:
-            notice = _RefusalNotice(self, message)
-            message.notice = notice, owner.host.context.group.deadlines.add(notice_at, notice)
+        if may_wait and deadline_of(message) < math.inf:
+            self._plan_notice(message, message.came_at)
         if self.queue is EMPTY:
             self.queue = deque[Message]()
         has_priority = message.options is not None and "priority" in message.options
@@ -153,6 +197,10 @@ class Mailbox:
         if message.notice or self._overflow_bytes or self._followers:
             self._release(message)
         if message.ended or (now > message.deadline and self.expire(message, now)):
+            return message
+        if message.until and self._patience_s(message, now):
+            if now > message.deadline:
+                self._extend(message, now)
             return message
         has_backlog = self.backlog or now - message.came_at > STANDING_S
         if has_backlog and (refusal := self.admission().on_start(ticket_of(message), now)):
@@ -201,6 +249,47 @@ class Mailbox:
             self.backlog = Admission(f"agent {owner.name!r}", owner.host.mailboxes)
         return self.backlog
 
+    def _timeout_s(self, message: Message) -> float:
+        """Return the timeout of a background ask. A forwarded ask has only a part of it left."""
+        return max(ticket_of(message).timeout_s, self._owner.host.context.settings.timeout_s)
+
+    def _patience_s(self, message: Message, now: float) -> float:
+        """Return how much longer the caller waits for an extension, or 0 if none is allowed."""
+        if message.until <= max(deadline_of(message), now):
+            return 0.0
+        return max(0.0, message.deadline + self._timeout_s(message) - now)
+
+    def _extend(self, message: Message, now: float) -> None:
+        """Give a background ask its whole timeout again, as if it had just arrived."""
+        timeout_s = self._timeout_s(message)
+        wait_s = min(timeout_s, message.until - now)
+        self._owner.host.on_extended(self._owner, message, wait_s)
+        message.came_at = message.deadline - timeout_s
+
+    def _plan_notice(self, message: Message, now: float) -> None:
+        """Plan when to look at a waiting ask: to extend its deadline, or else to refuse it."""
+        patience_s = self._patience_s(message, now)
+        at = now + PATIENCE_RATIO * patience_s if patience_s else ticket_of(message).notice_at
+        notice = _Notice(self, message)
+        message.notice = notice, self._owner.host.context.group.deadlines.add(at, notice)
+
+    def on_notice(self, message: Message, now: float) -> None:
+        """Extend or refuse a waiting ask before its caller would report an unknown outcome."""
+        if self._patience_s(message, now):
+            if self._owner.paused or self._is_advancing(message):
+                self._extend(message, now)
+                self._recount(now)
+            self._plan_notice(message, now)
+        elif refusal := self.refusal_of(message):
+            message.fail(refusal)
+
+    def _is_advancing(self, message: Message) -> bool:
+        """Return whether other turns keep an ask waiting, as opposed to an agent that hangs."""
+        owner = self._owner
+        # Background work can wait for a long turn, if a time limit will end that turn.
+        outlasts_turn = owner.turn and owner.turn.until and PATIENT in (message.options or ())
+        return bool(owner.at_gate or owner.last_active > message.came_at or outlasts_turn)
+
     def refusal_of(self, message: Message) -> QuorateError | None:
         """Return the error for an ask that has not started in time, if other turns are the cause.
 
@@ -210,9 +299,7 @@ class Mailbox:
         owner, ticket = self._owner, ticket_of(message)
         if not message.came_at or ticket.deadline == math.inf or owner.paused or not owner.holds:
             return None
-        # Background work can wait for a long turn, if a time limit will end that turn.
-        outlasts_turn = owner.turn and owner.turn.until and PATIENT in (message.options or ())
-        if owner.at_gate or owner.last_active > message.came_at or outlasts_turn:
+        if self._is_advancing(message):
             refusal = self.admission().on_expired(ticket, owner.host.now())
             return refusal and self._as_full(refusal)
         if message.overflows:
@@ -228,6 +315,8 @@ class Mailbox:
     def expire(self, message: Message, now: float) -> bool:
         """Fail a remote ask whose deadline has passed, and return whether it had."""
         if message.origin is None or now <= message.deadline or message.kind == "tell":
+            return False
+        if self._patience_s(message, now):
             return False
         text = f"{message.method}: the call was not started by its deadline"
         message.fail(self.refusal_of(message) or Timeout(f"agent {self._owner.name!r}, {text}"))
@@ -258,11 +347,12 @@ class Mailbox:
         return message.size_bytes()
 
     def _recount(self, now: float) -> None:
-        """Free the room of the asks whose callers have given up, unless that was just done."""
+        """Drop the asks that were given up and let background asks yield, unless just done."""
         if now < self._recount_at:
             return
         self._recount_at = now + RECOUNT_PER_MESSAGE_S * len(self.queue)
         waiting = [m for m in list(self.queue) if not (m.ended or self.expire(m, now))]
+        waiting = with_background_last(waiting)
         self.queue.clear()
         for message in waiting:
             self.queue.append(message)
@@ -280,13 +370,13 @@ class Mailbox:
 
 
 @dataclass(eq=False, slots=True)
-class _RefusalNotice:
-    """Refuses a waiting ask just before its remote caller would report an unknown outcome."""
+class _Notice:
+    """Calls `Mailbox.on_notice` for an ask that still waits."""
 
     mailbox: Mailbox
     message: Message
 
     def on_deadline(self, now: float) -> None:
         """See `Expirable`."""
-        if not self.message.ended and (refusal := self.mailbox.refusal_of(self.message)):
-            self.message.fail(refusal)
+        if not self.message.ended:
+            self.mailbox.on_notice(self.message, now)

@@ -26,7 +26,7 @@ from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Interceptor, Named, is_stoppable
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call, encode_call
-from quorate.hosts.model.message import PATIENT
+from quorate.hosts.model.message import PATIENT, WAIT_S
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
@@ -48,9 +48,15 @@ def _sent_options(options: Named) -> Named:
     return {name: value for name, value in options.items() if name not in KEPT_HERE}
 
 
-def with_timeout(options: Named | None, timeout: float | None) -> Named:
+def with_timeout(options: Named | None, timeout: float | None, work: BackgroundWork) -> Named:
     """Return the options for one attempt of a background ask."""
-    return {**(options or {}), **({PATIENT: True} if timeout is None else {"timeout": timeout})}
+    if timeout is not None:
+        return {**(options or {}), "timeout": timeout, WAIT_S: 0}
+    return {
+        **(options or {}),
+        PATIENT: True,
+        WAIT_S: work.until - asyncio.get_running_loop().time(),
+    }
 
 
 class AskHandle(Protocol):
@@ -205,8 +211,8 @@ class AskRetries:
         retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
         sent = self._interceptor.ask_options(target, method, args, kwargs, options)
         sent = self.named(sent) if retry else _sent_options(sent)
-        if type(call_context.get()) is BackgroundWork:
-            sent = with_timeout(sent, options.get("timeout"))
+        if type(work := call_context.get()) is BackgroundWork:
+            sent = with_timeout(sent, options.get("timeout"), work)
         call = AskRetry(target, method, sent, self._loop.create_future())
         with suppress(Overloaded):  # the next attempt may find room
             call.sent = self._ask(target, method, args, kwargs, sent)
@@ -219,9 +225,11 @@ class AskRetries:
             present, first, call.is_backing_off = first, None, False
             try:
                 if present is None:
-                    # A repeat of what may have run must not outlast the stored result.
-                    is_patient = PATIENT in sent and not call.outcome.may_be_applied
-                    again = sent if is_patient else {**sent, "timeout": left_s}
+                    again = {**sent, "timeout": left_s}
+                    if type(work) is BackgroundWork:
+                        # A repeat of what may have run must not outlast the stored result.
+                        is_patient = PATIENT in sent and not call.outcome.may_be_applied
+                        again = with_timeout(sent, None if is_patient else left_s, work)
                     arguments = (args, kwargs) if body is None else decode_call(body)
                     present = self._ask(target, method, *arguments, again)
                     call.sent = present

@@ -46,7 +46,7 @@ class CallDeadlines:
         self._forwards = forwards
         self._speaks = parts.hosts.speaks
         self._stoppable: dict[tuple[str, int], tuple[Activation, Message]] = {}
-        """(the caller's host, the number of its ask) -> stoppable asks from other hosts."""
+        """(the caller's host, the number of its ask) -> stoppable or background remote asks."""
         self.stopped = 0
 
     def agree(self, activation: Activation, message: Message) -> bool:
@@ -73,7 +73,7 @@ class CallDeadlines:
         wanted = message.stops
         if method.on_cancel is not None:
             message.stops = is_stoppable(options, method)
-        self._tell(activation, message, timeout_s, changed=message.stops != wanted)
+        self.tell_terms(activation, message, timeout_s, changed=message.stops != wanted)
         return True
 
     def _agree_stream(self, activation: Activation, message: Message, method: Method) -> bool:
@@ -90,8 +90,13 @@ class CallDeadlines:
             self._outbox.add(reader.host, [wire.TERMS, id_, int(timeout_s * 1000), True])
         return runs
 
-    def _tell(
-        self, activation: Activation, message: Message, timeout_s: float | None, *, changed: bool
+    def tell_terms(
+        self,
+        activation: Activation,
+        message: Message,
+        timeout_s: float | None,
+        *,
+        changed: bool = False,
     ) -> None:
         """Send the caller any terms that differ from its request, and register for cancellation."""
         if isinstance(message, OutgoingMessage):
@@ -107,7 +112,7 @@ class CallDeadlines:
                 timeout_ms = max(1, int(timeout_s * 1000))
                 message.deadline = self._clock() + timeout_s
             self._outbox.add(host, [wire.TERMS, message.id, timeout_ms, message.stops])
-        if message.stops:
+        if message.stops or message.until:
             self._stoppable[host, message.id] = activation, message
             message.on_end = lambda _: self._stoppable.pop((host, message.id), None)
 
@@ -131,12 +136,16 @@ class CallDeadlines:
         for (host, _), (activation, message) in list(self._stoppable.items()):
             if host == peer:
                 # The caller has not cancelled, and may get the error through a relay.
-                message.fail(OutcomeUnknown(f"agent {activation.name!r}, {message.method}: {why}"))
+                if message.stops:
+                    what = f"agent {activation.name!r}, {message.method}"
+                    message.fail(OutcomeUnknown(f"{what}: {why}"))
                 self._stop(activation, message, why)
 
     def _stop(self, activation: Activation, message: Message, why: str) -> None:
-        self.stopped += 1
-        activation.cancel(message, why)
+        message.until = 0.0  # nobody waits for it, so it expires at its deadline
+        if message.stops:
+            self.stopped += 1
+            activation.cancel(message, why)
 
     def sweep(self) -> None:
         """Forget asks that were forwarded."""

@@ -145,7 +145,8 @@ class Calls:
                 explicit_s or self._declared_timeout_s(target, method, message.known) or timeout_s
             )
         message.asked_at = self.now()
-        message.deadline = message.asked_at + timeout_s
+        message.timeout_s = timeout_s
+        message.set_deadline(message.asked_at, timeout_s)
         if self.breakers.failing and (refusal := self._check_breaker(message, timeout_s)):
             message.fail(refusal)
             return message
@@ -432,7 +433,7 @@ class Calls:
 
     def on_late(self, message: OutgoingMessage) -> None:
         """Fail a message whose deadline has passed, or stop its turn first."""
-        if message.ended:
+        if message.ended or self.router.keep_waiting(message):
             return
         if message.held_in is not None and not message.held_in.activation.holds:
             message.fail(Fenced(FENCED))

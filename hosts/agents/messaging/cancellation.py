@@ -103,7 +103,7 @@ class CallCanceller:
             message.stops = stops
             if timeout_ms:
                 message.allow(timeout_ms / 1000)
-        elif stops:  # the caller gave up before the terms arrived
+        else:  # the caller gave up before the terms arrived
             why = "its caller stopped waiting"
             self.parts.outbox.add(peer, [wire.CANCEL, id_, "", self.context.host_id, 0, why])
 

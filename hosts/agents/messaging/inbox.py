@@ -228,7 +228,8 @@ class Inbox:
             peer = self._peers[origin] = Peer(self, origin)
         sender = Sender(origin, parts[6], parts[7]) if parts[6] else peer.program
         message = Message("ask" if parts[0] == wire.ASK else "tell", parts[4], parts[10], sender)
-        message.chain, message.deadline = tuple(parts[8]), self._clock() + parts[9] / 1000
+        message.chain = tuple(parts[8])
+        message.set_deadline(self._clock(), parts[9] / 1000)
         message.id, message.body, message.hops, message.origin = parts[1], parts[5], hops, peer
         return message
 

@@ -69,11 +69,12 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def _ask(self, args: Args) -> Awaitable[Any]:
         options = self._to[3]
-        if type(call_context.get()) is not BackgroundWork or (options and is_repeated(options)):
+        work = call_context.get()
+        if type(work) is not BackgroundWork or (options and is_repeated(options)):
             return self._ask_once(args, options)  # `AskRetries` resends repeated asks
 
         def attempt(timeout: float | None) -> Awaitable[Any]:
-            return self._ask_once(args, with_timeout(options, timeout))
+            return self._ask_once(args, with_timeout(options, timeout, work))
 
         return resend(attempt, timeout=(options or {}).get("timeout"))
 

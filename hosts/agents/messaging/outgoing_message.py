@@ -70,6 +70,7 @@ class OutgoingMessage(Message):
         "route",
         "stopping",
         "target",
+        "timeout_s",
         "turn",
         "was_held",
     )
@@ -81,6 +82,8 @@ class OutgoingMessage(Message):
         self.caller = caller
         self.target = target
         self.asked_at: float | None = None
+        self.timeout_s = 0.0
+        """The longest timeout that the ask was given, by its caller or by its agent's host."""
         self.bucket: dict[Any, None] | None = None
         self.peer = ""
         """The host it was sent to; empty while it is on this one."""
@@ -109,17 +112,18 @@ class OutgoingMessage(Message):
 
     def on_deadline(self, now: float) -> None:
         self.bucket = None
-        options, deadline = self.options or {}, self.deadline
-        if options.get(PATIENT) and not self.stopping and self.asked_at is not None:
-            # The turn may only just have started, or its refusal may be on its way.
-            self.options: dict[str, Any] | None = {**options, PATIENT: False}
-            self.caller.put_off(self, deadline - self.asked_at)
+        deadline = self.deadline
+        grace_s = deadline + self.timeout_s - now
+        if PATIENT in (self.options or ()) and not self.stopping and grace_s > 0:
+            # The turn may only just have started, or an extension may be on its way.
+            self.caller.put_off(self, grace_s)
             self.deadline = deadline
         else:
             self.caller.on_late(self)
 
     def allow(self, timeout_s: float) -> None:
-        """Extend the deadline to the timeout that the method declares."""
+        """Set the deadline to `timeout_s` from now, for a slow method or a long wait."""
+        self.timeout_s = max(self.timeout_s, timeout_s)
         self.caller.put_off(self, timeout_s)
 
     @property

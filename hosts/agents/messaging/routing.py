@@ -156,7 +156,10 @@ class MessageRouter:
             if self._outbox.congested:
                 self._admit(route, message, parts)
         except QuorateError as error:
-            self.end_badly(target, message, error)
+            if message.until and isinstance(error, Overloaded):
+                self._on_unsent(target, route.host, message)
+            else:
+                self.end_badly(target, message, error)
             return
         route.used_at = self._clock()
         if sender.name:
@@ -203,6 +206,17 @@ class MessageRouter:
             f"{hold.full_link!r} was full until the deadline; the call was not started",
             retry_after=FULL_RETRY_AFTER_S,
         )
+
+    def keep_waiting(self, message: Message) -> bool:
+        """Extend the deadline of a background ask that waits for room, or return False."""
+        left_s = message.until - self._clock()
+        if left_s <= 0 or message.ended or message.id in self.pending:
+            return False
+        assert isinstance(message, OutgoingMessage)
+        if not self.full_link_error(message.target, message):
+            return False
+        message.allow(min(message.timeout_s, left_s))
+        return True
 
     def came_back(
         self, target: str, message: Message, peer: str = "", hint: tuple[str, int] = ("", 0)
@@ -287,11 +301,7 @@ class MessageRouter:
                     del self.holds[target]
                 for closed in hold.closed and {**hold.closed, host: None}:
                     self._flushes.open(target, closed, self.last_id)
-                for message in hold.take():
-                    if self.holds.get(target) is None:
-                        self.send_to(target, host, epoch, message)
-                    else:  # one of them was returned immediately
-                        self.came_back(target, message)
+                self._send_held(target, hold, host, epoch)
                 if had_tells and target in self.routes:  # they may still be in the mailbox
                     self.routes[target].has_tells = True
                 return
@@ -302,12 +312,29 @@ class MessageRouter:
             if self.holds.get(target) is hold:
                 del self.holds[target]
 
+    def _send_held(self, target: str, hold: HeldMessages, host: str, epoch: int) -> None:
+        """Send the messages of a hold. Background asks enter a full link one batch at a time."""
+        sent_bytes = 0
+        for message in hold.take():
+            if message.until and hold.full_link and sent_bytes > wire.BATCH_BYTES_MAX:
+                rest = self.hold(target)
+                rest.full_link = hold.full_link
+                rest.is_mailbox_full = hold.is_mailbox_full
+            if target in self.holds:  # an earlier message waits again
+                self.holds[target].fresh.append(message)
+            else:
+                sent_bytes += message.size_bytes()
+                self.send_to(target, host, epoch, message)
+
     def _until(self, target: str, hold: HeldMessages) -> float:
         """Fail expired messages, and return the latest remaining deadline, or 0."""
         now = self._clock()
-        last = 0.0
+        last = background_until = 0.0
         for message in hold.messages():
-            if message.deadline <= now:
+            background_until = max(background_until, message.until)
+            if message.kind == "tell" and background_until > now:  # it only waits for those asks
+                message.deadline = now + TELL_KEPT_S
+            if message.deadline <= now and not self.keep_waiting(message):
                 error = Timeout(f"{message.method}: {self._why_undelivered(target)}")
                 self.end_badly(target, message, self.full_link_error(target, message) or error)
             elif not message.ended:

@@ -199,7 +199,7 @@ def test_a_burst_of_writes_over_a_narrow_link_finishes():
 
 
 @pytest.mark.parametrize("hosts", [1, 2])
-@pytest.mark.parametrize("turn_s", [0.3, 3])
+@pytest.mark.parametrize("turn_s", [0.3, 3, 4.5])
 async def test_a_fan_out_finishes_although_calls_start_near_their_deadline(hosts, turn_s):
     async with host_and_target(hosts) as (_, target):
         calls = [
@@ -220,7 +220,7 @@ async def test_a_call_behind_one_long_turn_is_sent_again(hosts):
 def test_injected_bug_no_room_to_finish(monkeypatch):
     monkeypatch.setattr(outgoing_message, "PATIENT", "unused")
     with pytest.raises(AssertionError):
-        run(test_a_fan_out_finishes_although_calls_start_near_their_deadline(1, 3))
+        run(test_a_fan_out_finishes_although_calls_start_near_their_deadline(1, 4.5))
 
 
 @pytest.mark.parametrize("hosts", [1, 2])

@@ -53,6 +53,7 @@ async def test_a_plain_handler_of_a_client_resends_its_calls(monkeypatch):
         worker.cancel()
         assert (len(starts), len(asks), len(publishes)) == (1, 2, 2)
         assert asks[1][0].options["patient"]
+        assert asks[1][0].options["wait_s"] > 0
 
 
 @scenario
