@@ -198,8 +198,8 @@ def test_injected_bug_abandoned_asks_keep_waiting(monkeypatch):
         run(test_asks_stop_waiting_when_their_caller_has_left("cancelled"))
 
 
-@pytest.mark.parametrize(("hosts", "priority"), [(3, None), (1, "high")])
-async def test_a_burst_does_not_starve_other_senders_or_priorities(hosts, priority):
+@pytest.mark.parametrize(("hosts", "priority"), [(3, None), (1, None), (1, "high")])
+async def test_a_burst_does_not_starve_other_callers(hosts, priority):
     async with document_on(hosts) as (members, document):
         sending = in_background(send_lines(document.append))
         reader = members[-1].agents.get("document").options(priority=priority)
@@ -210,7 +210,7 @@ async def test_a_burst_does_not_starve_other_senders_or_priorities(hosts, priori
 def test_injected_bug_nobody_passes_a_burst(monkeypatch):
     monkeypatch.setattr(mailbox, "with_background_last", list)
     with pytest.raises(AssertionError):
-        run(test_a_burst_does_not_starve_other_senders_or_priorities(3, None))
+        run(test_a_burst_does_not_starve_other_callers(3, None))
 
 
 async def test_an_overload_by_other_senders_does_not_starve_background_asks():
