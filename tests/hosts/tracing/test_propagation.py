@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from contextlib import nullcontext
+from contextvars import copy_context
 
 import pytest
 
@@ -170,11 +171,16 @@ def test_nothing_leaks_into_the_next_turn():
     run_scenario(one_after_the_other())
 
 
+def test_injected_fault_a_queued_tell_takes_the_context_of_a_later_call(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.messaging.tell_queues.Context", copy_context)
+    with pytest.raises(AssertionError, match="leaked"):
+        run_scenario(one_after_the_other())
+
+
 @pytest.mark.parametrize(
     ("left_out", "scenario", "found"),
     [
         ("hosts.agents.activation.turn_runner.in_use", one_after_the_other, "leaked"),
-        ("core.tracing.clear", one_after_the_other, "leaked"),
         ("hosts.agents.reminders.metadata.keep", through_everything, r"lost in \['reminder'\]"),
         ("hosts.agents.runs.local_runs.capture", through_everything, r"lost in \['step'"),
     ],

@@ -184,8 +184,8 @@ async def test_a_mailbox_that_does_not_move_is_found(harness: FakeCluster, /) ->
     await harness.start(Fragile)
     former = harness.a.activate("x")
     await harness.settle()
-    assert former._pump is not None
-    former._pump.cancel()  # a mistake of ours: nobody takes the messages
+    assert former.loop_task is not None
+    former.loop_task.cancel()  # a mistake of ours: nobody takes the messages
     waiting = former.post(hang, label="work")
     await harness.pass_time(20)
     assert harness.a.live["x"] is not former and waiting.ended

@@ -18,7 +18,7 @@ from quorate.consistency.store.waits import DurableQueue
 from quorate.consistency.versions.hlc import ClockAhead
 from quorate.core import codec
 from quorate.core.machine import commands
-from quorate.hosts.agents.activation import activation
+from quorate.hosts.agents.activation import turn_runner
 from quorate.hosts.agents.state import buffer, progress
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE
 from quorate.hosts.model import envelope
@@ -315,7 +315,7 @@ class NeverSet:
             {"path": "fast", "error": quorate.Stopped("injected")},
         ),
         (
-            activation,
+            turn_runner,
             "isolated_answer",
             lambda value, what: value,
             test_a_result_that_cannot_be_encoded_rolls_the_turn_back,
