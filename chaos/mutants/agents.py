@@ -167,8 +167,8 @@ class UnfencedInbox(Inbox):
 class GapIgnoringInbox(Inbox):
     """Messages that follow a returned message are still accepted."""
 
-    def _give_back(self, origin: str, parts: Any, error: Any) -> None:
-        super()._give_back(origin, parts, error)
+    def _give_back(self, origin: str, envelope: wire.MessageEnvelope, error: Any) -> None:
+        super()._give_back(origin, envelope, error)
         self._given_back.clear()
 
 
@@ -194,11 +194,11 @@ class ResendingCalls(Calls):
 class NonDeduplicatingInbox(Inbox):
     """Does not deduplicate received messages."""
 
-    def _take(self, origin: str, parts: wire.Envelope, peer: str, hops: int) -> None:
-        activation = self._live.get(parts[2])
+    def _take(self, origin: str, envelope: wire.MessageEnvelope, hops: int) -> None:
+        activation = self._live.get(envelope.target)
         if activation is not None:
             activation.heard.clear()
-        super()._take(origin, parts, peer, hops)
+        super()._take(origin, envelope, hops)
 
 
 def _nothing() -> None:

@@ -3,8 +3,7 @@
 Envelopes from peers are validated here before use, and a malformed one raises `ValueError`. User
 values are embedded as bytes, so they are encoded and decoded only once.
 
-    ASK, TELL  [kind, id, target, epoch, method, body, sender name, sender epoch, chain, left_ms,
-                options or None]
+    ASK, TELL  the fields of `MessageEnvelope`
     REPLY      [kind, id, body, degraded]            ERROR     [kind, id, error parts]
     MOVED      [kind, id, host, epoch]               RETURNED  [kind, host, epoch, envelope]
     FLUSH      [kind, token, target, origin, hops, epoch]
@@ -20,8 +19,10 @@ These are sent only to hosts with protocol version 2 (see `directory/hosts.py`):
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, cast
+from functools import partial
+from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
@@ -95,6 +96,35 @@ MEMBERS_BYTES_MAX: Final = 128 * 1024
 """The size limit of all members of an exception group together."""
 
 Envelope = list[Any]
+
+
+class MessageEnvelope(NamedTuple):
+    """The fields of an ASK or a TELL, in the order in which they are sent."""
+
+    kind: int
+    id: int
+    target: str
+    epoch: int
+    """The epoch of the target's binding, as the sender knows it."""
+    method: str
+    body: bytes
+    sender_name: str
+    """The agent that sent it, or "" for a program."""
+    sender_epoch: int
+    chain: list[str]
+    left_ms: int
+    options: dict[str, Any] | None
+
+
+_new_tuple: Final = cast(Any, tuple).__new__
+unpack_message: Final[Callable[[Envelope], MessageEnvelope]] = partial(_new_tuple, MessageEnvelope)
+"""Names the fields of an ASK or a TELL. Unlike `_make`, it adds no Python call to each message."""
+
+KIND_INDEX: Final = 0
+BODY_INDEX: Final = MessageEnvelope._fields.index("body")
+CHAIN_INDEX: Final = MessageEnvelope._fields.index("chain")
+LEFT_MS_INDEX: Final = MessageEnvelope._fields.index("left_ms")
+
 _ONE_ARGUMENT: Final = b"\x81\x81"
 """CBOR: a list in a list, each of one item."""
 _SHORT_BYTES: Final = 260
@@ -123,12 +153,13 @@ def check(envelope: Any) -> Envelope:
     parts: Envelope = envelope
     if type(parts) is not list or not parts:
         raise ValueError("an envelope is not a non-empty list")
-    shape = _SHAPES.get(parts[0]) if type(parts[0]) is int else None
+    kind = parts[KIND_INDEX]
+    shape = _SHAPES.get(kind) if type(kind) is int else None
     if shape is None or len(parts) != len(shape):
         raise ValueError("an envelope of an unknown kind or length")
     if not all(map(isinstance, parts, shape)):
         raise ValueError("an envelope with a part of the wrong type")
-    chain = parts[8] if parts[0] <= TELL else None
+    chain = parts[CHAIN_INDEX] if kind <= TELL else None
     if chain and (len(chain) > CHAIN_NAMES_MAX or not all(type(name) is str for name in chain)):
         raise ValueError("an envelope with a malformed chain")
     return parts
@@ -175,8 +206,9 @@ def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     parts: list[Any] = codec.decode_value(body)
     if type(parts) is not list or not 0 < len(parts) < 3:
         raise UsageError("malformed arguments")
-    args: list[Any] = parts[0]
-    kwargs: dict[str, Any] = parts[1] if len(parts) == 2 else {}
+    args: list[Any]
+    kwargs: dict[str, Any]
+    args, kwargs = parts if len(parts) == 2 else (*parts, {})
     if type(args) is not list or type(kwargs) is not dict:
         raise UsageError("malformed arguments")
     return tuple(args), kwargs
@@ -310,9 +342,9 @@ def _more_of(error: QuorateError) -> dict[str, Any]:
 
 def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
     """Return the error that `error_parts` described, with the program's own classes."""
-    if len(parts) != 4 or type(parts[0]) is not str or type(parts[1]) is not str:
+    name, text, outcome, more = parts if len(parts) == 4 else [None] * 4
+    if type(name) is not str or type(text) is not str:
         return errors.OutcomeUnknown("the other host reported an error that cannot be decoded")
-    name, text, outcome, more = parts
     if name in ("UsageError", "AgentError"):
         text = with_upgrade_advice(text)
     details = cast("dict[str, Any]", more) if isinstance(more, dict) else {}

@@ -121,10 +121,11 @@ class CallDeadlines:
         _, id_, target, origin, hops, why = parts
         if self._streams.leave(origin, id_, why):
             return
-        found = self._stoppable.get((origin, id_))
-        if found is not None and self._live.get(found[0].name) is found[0]:
-            self._stop(*found, why)
-            return
+        if (origin, id_) in self._stoppable:
+            activation, message = self._stoppable[origin, id_]
+            if self._live.get(activation.name) is activation:
+                self._stop(activation, message, why)
+                return
         forward = self._forwards.of_flush(target, 0)
         if forward is not None and hops < wire.HOPS_MAX:
             self._outbox.add(forward.host, [wire.CANCEL, id_, target, origin, hops + 1, why])

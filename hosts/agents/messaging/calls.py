@@ -389,24 +389,24 @@ class Calls:
             self._handled_tells.settle(message)
             self.router.came_back(message.target, message, peer, (host, epoch))
 
-    def on_returned(self, peer: str, host: str, epoch: int, parts: wire.Envelope) -> None:
+    def on_returned(self, peer: str, host: str, epoch: int, tell: wire.MessageEnvelope) -> None:
         """Reroute a tell that a host returned unhandled."""
         self._counts["moved"] += 1
+        sender = Sender(self._host_id, tell.sender_name, tell.sender_epoch)
         if epoch == wire.SENDER_IS_OVER:
-            present = self._left.get((parts[6], parts[7]))
+            present = self._left.get((sender.name, sender.epoch))
             if present is None:
-                lost = Message("tell", parts[4], sender=Sender(self._host_id, parts[6], parts[7]))
-                self._on_dead(
-                    parts[2], lost, f"it was sent by a replaced activation of agent {parts[6]!r}"
-                )
+                why = f"it was sent by a replaced activation of agent {sender.name!r}"
+                self._on_dead(tell.target, Message("tell", tell.method, sender=sender), why)
                 return
-            parts[7] = present
+            sender = sender._replace(epoch=present)
             host, epoch = "", 0
-        message = OutgoingMessage(self, parts[2], "tell", parts[4], options=parts[10])
-        message.id, message.body = parts[1], parts[5]
-        message.sender = Sender(self._host_id, parts[6], parts[7])
-        message.deadline = self.now() + parts[9] / 1000
-        self.router.came_back(parts[2], message, peer, (host, epoch))
+        message = OutgoingMessage(self, tell.target, "tell", tell.method, options=tell.options)
+        message.id = tell.id
+        message.body = tell.body
+        message.sender = sender
+        message.deadline = self.now() + tell.left_ms / 1000
+        self.router.came_back(tell.target, message, peer, (host, epoch))
 
     def on_left(self, name: str, epoch: int, next_epoch: int) -> None:
         """Record that an agent moved away, so that the messages it sent earlier stay valid."""

@@ -28,6 +28,7 @@ from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.forwarding import ForwardingTable
 from quorate.hosts.agents.messaging.outbox import unpacked
 from quorate.hosts.model import envelope as wire
+from quorate.hosts.model.envelope import MessageEnvelope, unpack_message
 from quorate.hosts.model.message import Message, Sender
 from quorate.hosts.model.names import home_of
 
@@ -120,50 +121,55 @@ class Inbox:
                 raise
             raise ProtocolError(f"host {peer!r}: {error}") from error
 
-    def _on_envelope(self, peer: str, parts: wire.Envelope) -> None:
+    def _on_envelope(self, peer: str, envelope: wire.Envelope) -> None:
+        """Pass an envelope's fields to the handler of its kind, whose parameters name them."""
         calls = self._calls
-        kind = parts[0]
+        kind, *fields = envelope
         if kind <= wire.TELL:
-            self._take(peer, parts, peer, 0)
+            self._take(peer, unpack_message(envelope), 0)
         elif kind == wire.REPLY:
-            calls.on_reply(parts[1], parts[2], parts[3])
+            calls.on_reply(*fields)
         elif kind == wire.ERROR:
-            calls.on_error(parts[1], parts[2])
+            calls.on_error(*fields)
         elif kind == wire.MOVED:
-            calls.on_moved(peer, parts[1], parts[2], parts[3])
+            calls.on_moved(peer, *fields)
         elif kind == wire.RETURNED:
-            calls.on_returned(peer, parts[1], parts[2], wire.check(parts[3]))
+            host, epoch, enclosed = fields
+            calls.on_returned(peer, host, epoch, unpack_message(wire.check(enclosed)))
         elif kind == wire.FLUSH:
-            self._on_flush(parts)
+            self._on_flush(envelope)
         elif kind == wire.FLUSHED:
-            calls.router.on_flushed(parts[1], parts[2], parts[3])
+            calls.router.on_flushed(*fields)
         elif kind == wire.OPEN:
-            self._on_open(parts)
+            self._on_open(*fields)
         elif kind == wire.FORWARD:
-            inner = wire.check(parts[3])
-            if inner[0] > wire.TELL:
-                raise ValueError("a forwarded envelope is not an ask or a tell")
-            self._take(parts[1], inner, peer, parts[2])
+            self._on_forward(*fields)
         elif kind == wire.AT:
-            calls.on_at(peer, parts[1], parts[2])
+            calls.on_at(peer, *fields)
         elif kind == wire.PIECE:
-            calls.on_piece(peer, parts[1], parts[2], parts[3])
+            calls.on_piece(peer, *fields)
         elif kind == wire.READ:
-            self.on_read(peer, parts[1], parts[2])
+            self.on_read(peer, *fields)
         elif kind == wire.TERMS:
-            calls.canceller.on_terms(peer, parts[1], parts[2], parts[3])
+            calls.canceller.on_terms(peer, *fields)
         else:
-            self.on_cancel(parts)
+            self.on_cancel(envelope)
+
+    def _on_forward(self, origin: str, hops: int, enclosed: wire.Envelope) -> None:
+        envelope = unpack_message(wire.check(enclosed))
+        if envelope.kind > wire.TELL:
+            raise ValueError("a forwarded envelope is not an ask or a tell")
+        self._take(origin, envelope, hops)
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def _take(self, origin: str, parts: wire.Envelope, peer: str, hops: int) -> None:
-        """Handle a message that `origin` sent and `peer` delivered."""
-        target, epoch = parts[2], parts[3]
+    def _take(self, origin: str, envelope: MessageEnvelope, hops: int) -> None:
+        """Handle a message that `origin` sent, and that has been forwarded `hops` times."""
+        target, epoch = envelope.target, envelope.epoch
         activation = self._live.get(target)
         if self._given_back and (origin, target) in self._given_back:
             self._give_back(
-                origin, parts, Moved("an earlier message from this sender was returned")
+                origin, envelope, Moved("an earlier message from this sender was returned")
             )
             return
         if activation is None and self.forwards and not hops:
@@ -171,13 +177,17 @@ class Inbox:
             present = 0 if record is None else record.epoch
             forward = self.forwards.of_message(target, epoch, present)
             if forward is not None:
-                parts[3] = forward.epoch
-                forward.origins[origin] = parts[1]
-                self._forward(origin, parts, hops, forward.host)
+                envelope = envelope._replace(epoch=forward.epoch)
+                forward.origins[origin] = envelope.id
+                self._forward(origin, envelope, hops, forward.host)
                 return
-        if parts[6] and self._is_over(parts[6], parts[7]) and not self._is_in_minority(target):
+        if (
+            envelope.sender_name
+            and self._is_over(envelope.sender_name, envelope.sender_epoch)
+            and not self._is_in_minority(target)
+        ):
             self._counts["fenced"] += 1
-            self._refuse_sender(origin, parts)
+            self._refuse_sender(origin, envelope)
             return
         try:
             if activation is None:
@@ -195,13 +205,13 @@ class Inbox:
                 if (origin, target) in self._given_back:
                     raise Moved("an earlier message from this sender is still in flight")
             # Numbers increase only within one process of the sender, so each is tracked apart.
-            sent_by = (origin, parts[1] >> wire.RUN_SHIFT)
-            if parts[1] <= activation.heard.get(sent_by, 0):
+            sent_by = (origin, envelope.id >> wire.RUN_SHIFT)
+            if envelope.id <= activation.heard.get(sent_by, 0):
                 raise NotCommitted(
                     f"agent {target!r} has already received later messages from host {origin!r}"
                 )
-            activation.heard[sent_by] = parts[1]
-            message, outbox = self._message(origin, parts, hops), self._outbox
+            activation.heard[sent_by] = envelope.id
+            message, outbox = self._message(origin, envelope, hops), self._outbox
             if outbox.congested and (congestion := outbox.congested.get(origin)):
                 deadline = deadline_of(message)
                 if refusal := congestion.admit(message.method, 0, deadline, self._clock()):
@@ -210,7 +220,7 @@ class Inbox:
             activation.accept(message)
             self._counts["taken"] += 1
         except QuorateError as error:
-            self._give_back(origin, parts, error)
+            self._give_back(origin, envelope, error)
 
     def _is_over(self, name: str, epoch: int) -> bool:
         """Return whether the sender's activation with this epoch is known to have ended."""
@@ -222,65 +232,76 @@ class Inbox:
         record = self._directory.lookup(name)
         return record is not None and self._stand_in(record) is not None
 
-    def _message(self, origin: str, parts: wire.Envelope, hops: int) -> Message:
+    def _message(self, origin: str, envelope: MessageEnvelope, hops: int) -> Message:
         peer = self._peers.get(origin)
         if peer is None:
             peer = self._peers[origin] = Peer(self, origin)
-        sender = Sender(origin, parts[6], parts[7]) if parts[6] else peer.program
-        message = Message("ask" if parts[0] == wire.ASK else "tell", parts[4], parts[10], sender)
-        message.chain = tuple(parts[8])
-        message.set_deadline(self._clock(), parts[9] / 1000)
-        message.id, message.body, message.hops, message.origin = parts[1], parts[5], hops, peer
+        sender = peer.program
+        if envelope.sender_name:
+            sender = Sender(origin, envelope.sender_name, envelope.sender_epoch)
+        kind = "ask" if envelope.kind == wire.ASK else "tell"
+        message = Message(kind, envelope.method, envelope.options, sender)
+        message.chain = tuple(envelope.chain)
+        message.set_deadline(self._clock(), envelope.left_ms / 1000)
+        message.id = envelope.id
+        message.body = envelope.body
+        message.hops = hops
+        message.origin = peer
         return message
 
-    def _refuse_sender(self, origin: str, parts: wire.Envelope) -> None:
+    def _refuse_sender(self, origin: str, envelope: MessageEnvelope) -> None:
         """Reject a message from an activation that has ended.
 
         A tell is returned, because its host knows whether the sender merely moved.
         """
-        if parts[0] == wire.TELL:
-            self._gave_back(origin, parts[2], parts[1])
-            self._return(origin, "", wire.SENDER_IS_OVER, parts)
+        if envelope.kind == wire.TELL:
+            self._gave_back(origin, envelope.target, envelope.id)
+            self._return(origin, "", wire.SENDER_IS_OVER, envelope)
             return
-        text = f"the call came from a replaced activation of agent {parts[6]!r} (epoch {parts[7]})"
-        self._outbox.add(origin, [wire.ERROR, parts[1], wire.error_parts(Fenced(text))])
+        text = (
+            f"the call came from a replaced activation of agent {envelope.sender_name!r} "
+            f"(epoch {envelope.sender_epoch})"
+        )
+        self._outbox.add(origin, [wire.ERROR, envelope.id, wire.error_parts(Fenced(text))])
 
-    def _give_back(self, origin: str, parts: wire.Envelope, error: QuorateError) -> None:
+    def _give_back(self, origin: str, envelope: MessageEnvelope, error: QuorateError) -> None:
         """Return an unhandled message for rerouting if the agent may be elsewhere, or fail it.
 
         A message to a dead agent is returned too, because its proxy may start a new one.
         """
         self._counts["returned"] += 1
-        elsewhere = isinstance(error, Moved | Fenced | AgentNotFound) and home_of(parts[2]) is None
-        record = self._directory.lookup(parts[2]) if elsewhere else None
+        elsewhere = (
+            isinstance(error, Moved | Fenced | AgentNotFound) and home_of(envelope.target) is None
+        )
+        record = self._directory.lookup(envelope.target) if elsewhere else None
         host, epoch = ("", 0) if record is None else (record.host, record.epoch)
         if isinstance(error, Moved) and error.epoch == wire.MAILBOX_IS_FULL:
             epoch = error.epoch
         if elsewhere:
-            self._gave_back(origin, parts[2], parts[1])
-        if parts[0] == wire.TELL and elsewhere:
-            self._return(origin, host, epoch, parts)
-        elif parts[0] == wire.TELL:
-            self._on_dead(parts[2], self._message(origin, parts, 0), str(error))
+            self._gave_back(origin, envelope.target, envelope.id)
+        if envelope.kind == wire.TELL and elsewhere:
+            self._return(origin, host, epoch, envelope)
+        elif envelope.kind == wire.TELL:
+            self._on_dead(envelope.target, self._message(origin, envelope, 0), str(error))
         elif elsewhere:
-            self._outbox.add(origin, [wire.MOVED, parts[1], host, epoch])
+            self._outbox.add(origin, [wire.MOVED, envelope.id, host, epoch])
         else:
-            self._outbox.add(origin, [wire.ERROR, parts[1], wire.error_parts(error)])
+            self._outbox.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
 
     def _gave_back(self, origin: str, target: str, id_: int) -> None:
         last = self._given_back.get((origin, target), 0)
         same_run = last >> wire.RUN_SHIFT == id_ >> wire.RUN_SHIFT
         self._given_back[origin, target] = max(last, id_) if same_run else id_
 
-    def _return(self, origin: str, host: str, epoch: int, parts: wire.Envelope) -> None:
+    def _return(self, origin: str, host: str, epoch: int, envelope: MessageEnvelope) -> None:
         """Return a tell to its sender, or record a dead letter if the sender is unreachable."""
         lost = (
             f"the message was not accepted here, and its sender, host {origin!r}, cannot be reached"
         )
         self._outbox.add(
             origin,
-            [wire.RETURNED, host, epoch, parts],
-            lambda: self._on_dead(parts[2], self._message(origin, parts, 0), lost),
+            [wire.RETURNED, host, epoch, list(envelope)],
+            lambda: self._on_dead(envelope.target, self._message(origin, envelope, 0), lost),
         )
 
     def answer(self, host: str, id_: int, ok: bool, value: object, degraded: bool) -> None:
@@ -315,7 +336,7 @@ class Inbox:
         self._restore_time(message)
         if origin is not None:
             left = Moved(f"agent {name!r} left host {self._host_id!r}")
-            self._give_back(origin.host, self._parts(name, 0, message), left)
+            self._give_back(origin.host, self._envelope(name, 0, message), left)
         else:
             self._calls.router.came_back(name, message)
 
@@ -324,10 +345,10 @@ class Inbox:
         if message.kind == "tell":
             message.deadline += self._clock() - message.came_at
 
-    def _parts(self, name: str, epoch: int, message: Message) -> wire.Envelope:
+    def _envelope(self, name: str, epoch: int, message: Message) -> MessageEnvelope:
         """Rebuild the envelope of a message that came from another host."""
         assert message.sender is not None
-        return wire.of_message(message, message.sender, name, epoch, self._clock())
+        return unpack_message(wire.of_message(message, message.sender, name, epoch, self._clock()))
 
     # --- forwarding -------------------------------------------------------------------------------
 
@@ -351,7 +372,7 @@ class Inbox:
             forward = self.forwards.of_flush(name, 0)
             if forward is not None:
                 forward.origins[origin.host] = message.id
-            self._forward(origin.host, self._parts(name, epoch, message), message.hops, host)
+            self._forward(origin.host, self._envelope(name, epoch, message), message.hops, host)
         else:
             self._calls.router.send_to(name, host, epoch, message)
 
@@ -369,22 +390,22 @@ class Inbox:
         for name in list(self._flushes):
             self.answer_flushes(name)
 
-    def _forward(self, origin: str, parts: wire.Envelope, hops: int, host: str) -> None:
+    def _forward(self, origin: str, envelope: MessageEnvelope, hops: int, host: str) -> None:
         if hops >= wire.HOPS_MAX:
-            self._give_back(origin, parts, Moved(f"agent {parts[2]!r} moved too often"))
+            self._give_back(origin, envelope, Moved(f"agent {envelope.target!r} moved too often"))
             return
-        if self._directory.speaks(host) < wire.needs(parts[10], parts[5]):
-            self._give_back(origin, parts, wire.too_new(parts[2], parts[4], host))
+        if self._directory.speaks(host) < wire.needs(envelope.options, envelope.body):
+            self._give_back(origin, envelope, wire.too_new(envelope.target, envelope.method, host))
             return
         self._counts["forwarded"] += 1
-        sent = [wire.FORWARD, origin, hops + 1, parts]
+        sent = [wire.FORWARD, origin, hops + 1, list(envelope)]
         self._outbox.add(
             host,
             sent,
-            lambda: self._give_back(origin, parts, Moved(f"host {host!r} is unreachable")),
+            lambda: self._give_back(origin, envelope, Moved(f"host {host!r} is unreachable")),
         )
-        if parts[0] == wire.ASK:
-            self._outbox.add(origin, [wire.AT, parts[1], host])
+        if envelope.kind == wire.ASK:
+            self._outbox.add(origin, [wire.AT, envelope.id, host])
 
     def _on_flush(self, parts: wire.Envelope) -> None:
         """Answer a flush, once all earlier messages were accepted, returned or forwarded."""
@@ -404,9 +425,8 @@ class Inbox:
     def _flushed(self, origin: str, token: int, hops: int, last: bool) -> None:
         self._outbox.add(origin, [wire.FLUSHED, token, hops, last])
 
-    def _on_open(self, parts: wire.Envelope) -> None:
+    def _on_open(self, target: str, origin: str, hops: int, epoch: int, upto: int) -> None:
         """Accept a sender's messages again, once it has received all the returned ones."""
-        _, target, origin, hops, epoch, upto = parts
         last = self._given_back.get((origin, target), 0)
         if last <= upto or last >> wire.RUN_SHIFT != upto >> wire.RUN_SHIFT:
             self._given_back.pop((origin, target), None)

@@ -186,9 +186,10 @@ class Outbox:
         return 0
 
     def _try_send(self, peer: str, rows: list[Row]) -> bool:
-        message: dict[str, Any] = {"type": wire.TYPE, "b": [envelope for envelope, _ in rows]}
-        if self.far and peer in self.far and is_worth_packing(sum(_size(row[0]) for row in rows)):
-            data = packed(message["b"])
+        envelopes = [envelope for envelope, _ in rows]
+        message: dict[str, Any] = {"type": wire.TYPE, "b": envelopes}
+        if self.far and peer in self.far and is_worth_packing(sum(map(_size, envelopes))):
+            data = packed(envelopes)
             if data is not None:
                 message = {"type": wire.TYPE, "z": data}
                 self.packed += 1
@@ -204,7 +205,8 @@ class Outbox:
 
     def _lane(self, peer: str, rows: list[Row]) -> Lane:
         """Choose a batch's lane. Batches follow a large one until it has left, to stay in order."""
-        if _size(rows[0][0]) > wire.BATCH_BYTES_MAX:
+        first, _ = rows[0]
+        if _size(first) > wire.BATCH_BYTES_MAX:
             self._in_bulk.add(peer)
             return Lane.BULK
         if peer in self._in_bulk:
@@ -220,14 +222,15 @@ class Outbox:
         is_expected = self._context.group.clock.monotonic() < self._expected_until.get(peer, 0.0)
         # An envelope with a callback is rerouted or reported instead of waiting for the link.
         may_wait = self._context.is_up(peer) or (is_expected and unsent is _nothing)
-        if envelope[0] in SENT_AGAIN or not may_wait:
+        kind, id_, *_ = envelope
+        if kind in SENT_AGAIN or not may_wait:
             unsent()
             return
         size_bytes = self._buffered_bytes.get(peer, 0) + _size(envelope) + MESSAGE_BYTES
         if size_bytes > KEPT_BYTES_MAX and peer in self._buffered:
-            if envelope[0] == wire.REPLY:
+            if kind == wire.REPLY:
                 text = "the method has finished, but its reply was dropped on a full connection"
-                self.fail_urgently(peer, envelope[1], OutcomeUnknown(text))
+                self.fail_urgently(peer, id_, OutcomeUnknown(text))
             unsent()
             return
         self._buffered_bytes[peer] = size_bytes
@@ -274,13 +277,16 @@ def _batch_ranges(rows: list[Row]) -> list[tuple[int, int]]:
 
 def _size(envelope: wire.Envelope) -> int:
     """Estimate the size of an envelope from its body."""
-    kind = envelope[0]
+    kind = envelope[wire.KIND_INDEX]
     if kind <= wire.TELL:
-        return len(envelope[5])
+        return len(envelope[wire.BODY_INDEX])
     if kind == wire.REPLY:
-        return len(envelope[2])
+        _, _, body, _ = envelope
+        return len(body)
     if kind == wire.PIECE:
-        return len(envelope[3])
+        *_, body = envelope
+        return len(body)
     if kind in (wire.FORWARD, wire.RETURNED):
-        return _size(envelope[3])
+        *_, enclosed = envelope
+        return _size(enclosed)
     return 0

@@ -150,8 +150,11 @@ class MessageRouter:
         try:
             sender = message.sender or self._program
             parts = wire.of_message(message, sender, target, epoch, self._clock())
-            is_special = message.options or len(parts[5]) > wire.ORDINARY_BODY_BYTES_MAX
-            if is_special and self._directory.speaks(route.host) < wire.needs(parts[10], parts[5]):
+            body = parts[wire.BODY_INDEX]
+            is_special = message.options or len(body) > wire.ORDINARY_BODY_BYTES_MAX
+            if is_special and self._directory.speaks(route.host) < wire.needs(
+                message.options, body
+            ):
                 raise wire.too_new(target, message.method, route.host)
             if self._outbox.congested:
                 self._admit(route, message, parts)
@@ -180,10 +183,12 @@ class MessageRouter:
         link, deadline = self._outbox.congested.get(route.host), deadline_of(message)
         if link is None or deadline == math.inf:
             return
-        if refusal := link.admit(message.method, len(parts[5]), deadline, self._clock()):
+        if refusal := link.admit(
+            message.method, len(parts[wire.BODY_INDEX]), deadline, self._clock()
+        ):
             raise refusal
         # The agent's host counts from the arrival, and must not start a call that was given up.
-        parts[9] = max(1, parts[9] - int(link.wait_s * 1000))
+        parts[wire.LEFT_MS_INDEX] = max(1, parts[wire.LEFT_MS_INDEX] - int(link.wait_s * 1000))
 
     def _on_unsent(self, target: str, host: str, message: Message) -> None:
         """Reroute a message that could not be sent."""
@@ -245,10 +250,12 @@ class MessageRouter:
         else:  # returned locally, so already in order
             self.last_id += 1
             message.id = self.last_id
-        if hint[1] == wire.MAILBOX_IS_FULL:
+        _, hinted_epoch = hint
+        _, latest_epoch = hold.hint
+        if hinted_epoch == wire.MAILBOX_IS_FULL:
             hold.full_link = peer
             hold.is_mailbox_full = True
-        if hint[1] > hold.hint[1]:
+        if hinted_epoch > latest_epoch:
             hold.hint = hint
         message.times_back += 1
 

@@ -478,7 +478,8 @@ class Streams:
     def _goes_on(self, activation: Activation | None, pieces: StreamWriter) -> bool:
         """Return whether a stream can be resumed: it is running, queued, or ended successfully."""
         if pieces.end is not None:
-            return pieces.end[0]
+            ok, _, _ = pieces.end
+            return ok
         return activation is not None and activation.alive
 
     def _make_room(self, mine: dict[str, tuple[Activation | None, StreamWriter]]) -> None:
@@ -490,16 +491,15 @@ class Streams:
 
     def on_read(self, peer: str, id_: int, upto: int) -> None:
         """Record that a reader has read `upto` items."""
-        found = self._readers.get((peer, id_))
-        if found is not None and found[1].is_read_by(peer, id_):
-            found[1].on_read(upto)
+        _, pieces = self._readers.get((peer, id_), (None, None))
+        if pieces is not None and pieces.is_read_by(peer, id_):
+            pieces.on_read(upto)
 
     def leave(self, peer: str, id_: int, why: str, error: QuorateError | None = None) -> bool:
         """Handle a reader that left, and return whether it was reading a stream here."""
-        found = self._readers.pop((peer, id_), None)
-        if found is None or not found[1].is_read_by(peer, id_):  # another may have taken over
+        activation, pieces = self._readers.pop((peer, id_), (None, None))
+        if pieces is None or not pieces.is_read_by(peer, id_):  # another may have taken over
             return False
-        activation, pieces = found
         if pieces.end is None and activation is not None:
             if not activation.alive:
                 return False  # the agent moved before the stream started
@@ -528,9 +528,8 @@ class Streams:
         """Drop expired and failed streams."""
         now = self._clock()
         for owner, mine in list(self.kept.items()):
-            for id_, found in list(mine.items()):
-                pieces = found[1]
-                if not self._goes_on(*found) or 0 < pieces.until < now:
+            for id_, (activation, pieces) in list(mine.items()):
+                if not self._goes_on(activation, pieces) or 0 < pieces.until < now:
                     del mine[id_]
                 elif pieces.end is not None and not pieces.until:
                     pieces.until = now + KEPT_S
@@ -550,9 +549,9 @@ class Streams:
         if self._speaks(to) < 2:
             return
         requests = self._context.group.requests
-        for id_, found in list(self.kept.get((name, life), {}).items()):
-            if self._goes_on(*found) and found[1].end is not None:
-                row = [name, life, id_, *found[1].row()]
+        for id_, (activation, pieces) in list(self.kept.get((name, life), {}).items()):
+            if self._goes_on(activation, pieces) and pieces.end is not None:
+                row = [name, life, id_, *pieces.row()]
                 await requests.ask(to, CARRY, row, max(0.0, until - self._clock()))
 
     def _on_carry(self, peer: str, args: list[Any], reply: Reply) -> None:
