@@ -12,7 +12,7 @@ from quorate.core.errors import NotFound, QuorateError
 from quorate.core.old_releases import OLD_RELEASE
 from quorate.hosts.admin.rpc.agents import Message, opened
 from quorate.hosts.admin.rpc.call import Call
-from quorate.hosts.agents.messaging.invocation import Invocation
+from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.runs.listing import describe_all
 from quorate.hosts.agents.runs.runs import read_page
 from quorate.hosts.agents.runs.watch import find_run
@@ -21,7 +21,7 @@ from quorate.hosts.model.envelope import error_of
 
 def _invocation(call: Call, message: Message) -> Invocation:
     name, method, args, kwargs, options = opened(call, message)
-    return Invocation((call.host.runtime.agents.parts.calls, name, method, options), args, kwargs)
+    return Invocation(To(call.host.runtime.agents.parts.calls, name, method, options), args, kwargs)
 
 
 def _is_its_own(call: Call, run: str, error: QuorateError) -> bool:

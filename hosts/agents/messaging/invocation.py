@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from quorate.core.background_calls import BackgroundWork, call_context, resend
 from quorate.core.errors import RunStarted, UsageError
@@ -18,11 +18,19 @@ from quorate.hosts.model.generators import STREAM
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls
 
-To = tuple["Calls", str, str, Named | None]
-"""(this host's `Calls`, agent name, method, options)"""
 StartChild = Callable[[str, float, str, int, bool], Awaitable[str]]
 """Takes a run's given ID, delay, key and key limit, and whether it is independent. Returns its ID,
 or "" if the calling run does not record this start."""
+
+
+class To(NamedTuple):
+    """Where and how a proxy sends the calls of one method."""
+
+    calls: Calls
+    """The sender: that of this host, or of a client."""
+    agent: str
+    method: str
+    options: Named | None
 
 
 class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
@@ -48,13 +56,15 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     def _begin(self) -> Args:
         args, self._args = self._args, None
         if args is None:
-            raise RuntimeError(f"cannot reuse this call of {self._to[2]!r}: it was sent already")
+            raise RuntimeError(
+                f"cannot reuse this call of {self._to.method!r}: it was sent already"
+            )
         return args
 
     def taken(self) -> tuple[To, Args, Named, StartChild | None]:
         """Consume the call and return its parts, so that the caller can send it differently."""
         calls, name, method, options = self._to
-        to = calls, name, calls.common_name(name, method, options), options
+        to = To(calls, name, calls.common_name(name, method, options), options)
         return to, self._begin(), self._kwargs, None
 
     # --- single result ----------------------------------------------------------------------------
@@ -65,10 +75,12 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
                 return (yield from self._ask(self._begin()).__await__())
             except RunStarted as started:
                 self._started = started.with_traceback(None)
-        return (yield from self._to[0].runs.answer_of(self._started, self._to[3]).__await__())
+        return (
+            yield from self._to.calls.runs.answer_of(self._started, self._to.options).__await__()
+        )
 
     def _ask(self, args: Args) -> Awaitable[Any]:
-        options = self._to[3]
+        options = self._to.options
         work = call_context.get()
         if type(work) is not BackgroundWork or (options and is_repeated(options)):
             return self._ask_once(args, options)  # `AskRetries` resends repeated asks
@@ -149,7 +161,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             return self._pieces.cursor
         if isinstance(self._running, Stream):
             return self._running.cursor
-        return (self._to[3] or {}).get("after", 0)
+        return (self._to.options or {}).get("after", 0)
 
     async def aclose(self) -> None:
         """Stop reading: close the generator and roll back its turn. A run is not affected."""
@@ -159,7 +171,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def __del__(self) -> None:
         if self._args is not None:
-            text = f"the call of {self._to[2]!r} was never awaited"
+            text = f"the call of {self._to.method!r} was never awaited"
             warnings.warn(text, RuntimeWarning, stacklevel=2, source=self)
         elif isinstance(self._running, Stream):
             self._running.drop()

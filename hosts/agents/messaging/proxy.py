@@ -10,7 +10,7 @@ from quorate.consistency.store.levels import PlainLevel
 from quorate.core.background_calls import call_context
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed.results import ANSWER
-from quorate.hosts.agents.messaging.invocation import Invocation
+from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.model.durable import manner_of
@@ -115,12 +115,13 @@ class Tells(_Names):
 
     def _method(self, method: str) -> Any:
         tell, name, options = self._calls.tell, self._name, self._asked(method)
-        to = self._calls, name, method, options
         is_in_run, tell_once = self._calls.interceptor.is_in_run, self._calls.interceptor.tell_once
 
         def send(*args: Any, **kwargs: Any) -> None:
-            if is_in_run() and tell_once(to, args, kwargs, durable=self._is_durable(method)):
-                return
+            if is_in_run():
+                to = To(self._calls, name, method, options)
+                if tell_once(to, args, kwargs, durable=self._is_durable(method)):
+                    return
             tell(name, method, args, kwargs, options)
 
         return send
@@ -131,13 +132,14 @@ class Asks(_Names):
 
     def _method(self, method: str) -> Any:
         ask, name, options = self._calls.ask, self._name, self._asked(method)
-        to, interceptor = (self._calls, name, method, options), self._calls.interceptor
+        interceptor = self._calls.interceptor
 
         def send(*args: Any, **kwargs: Any) -> Pending:
-            if interceptor.is_in_run() and (
-                handle := interceptor.ask_once(to, args, kwargs, durable=self._is_durable(method))
-            ):
-                return Pending(handle)
+            if interceptor.is_in_run():
+                to = To(self._calls, name, method, options)
+                handle = interceptor.ask_once(to, args, kwargs, durable=self._is_durable(method))
+                if handle:
+                    return Pending(handle)
             # Nobody may await this call, so `AskRetries` must resend it.
             sent = {**RESEND_REFUSALS, **(options or {})} if call_context.get() else options
             return Pending(ask(name, method, args, kwargs, sent))
@@ -156,7 +158,9 @@ class AgentProxy(_Names):
 
     def _method(self, method: str) -> Any:
         calls, name, options = self._calls, self._name, self._asked(method)
-        to, ask, interceptor = (calls, name, method, options), calls.ask, calls.interceptor
+        to = To(calls, name, method, options)
+        ask = calls.ask
+        interceptor = calls.interceptor
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
             if interceptor.is_in_run() and (known is None or known.durable is not None):

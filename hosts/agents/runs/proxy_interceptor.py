@@ -42,7 +42,7 @@ _numbers: Final = count()
 
 def _is_foreign(scope: StepScope | BodyScope, to: To) -> bool:
     """Return whether a call goes through a client or another host, so it cannot start a child."""
-    return scope.children is not None and not scope.children.is_own(to[0])
+    return scope.children is not None and not scope.children.is_own(to.calls)
 
 
 def _needs_position_id(options: Named | None) -> bool:
@@ -59,7 +59,7 @@ def _scope_of(to: To, label: str, *, must_record: bool) -> StepScope | BodyScope
     """Return the scope that records a call, or None if the call is an ordinary one."""
     scope = current_scope()
     if scope is None or (
-        _is_foreign(scope, to) and not (must_record and _needs_position_id(to[3]))
+        _is_foreign(scope, to) and not (must_record and _needs_position_id(to.options))
     ):
         return None
     return scope if scope.records(label) else None
@@ -83,14 +83,14 @@ def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Nam
 
 
 def _parts(to: To, args: Args, kwargs: Named) -> tuple[bytes, ProxyTypeInfo]:
-    known = taken_out({KNOWN: _UNKNOWN, **(to[3] or {})}, args, kwargs)[1]
-    return encode_call(args, kwargs, to[2]), known
+    known = taken_out({KNOWN: _UNKNOWN, **(to.options or {})}, args, kwargs)[1]
+    return encode_call(args, kwargs, to.method), known
 
 
 def _once_options(to: To, known: ProxyTypeInfo, **more: Any) -> Named:
     """Return the options for sending arguments that are checked already."""
     plain = known._replace(signature=None)
-    return {**(to[3] or {}), KNOWN: plain, "delivery": "exactly_once", **more}
+    return {**(to.options or {}), KNOWN: plain, "delivery": "exactly_once", **more}
 
 
 def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> RecordedAsk | None:
@@ -107,7 +107,7 @@ def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> RecordedAsk
     content = content_of(f"{method!r} of agent {agent!r}", [], body)
     name = scope.name("ask", content)
     options = _once_options(to, known, request_id=scope.request_id(name))
-    return RecordedAsk(scope, name, content, (calls, agent, method, options), body, known)
+    return RecordedAsk(scope, name, content, To(calls, agent, method, options), body, known)
 
 
 def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
@@ -117,7 +117,7 @@ def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
         False if the caller must send it as usual. A step that is a turn commits its own tells.
     """
     is_in_body, step = current_run.get() is not None, current_step.get()
-    is_once = (to[3] or {}).get("delivery") == "exactly_once" or (durable and is_in_body)
+    is_once = (to.options or {}).get("delivery") == "exactly_once" or (durable and is_in_body)
     if not is_once or current_turn.get() is not None:
         return False
     tell = partial(copy_context().run, partial(_tell_once, to, args, kwargs))
@@ -125,7 +125,7 @@ def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
 
 
 def _tell_once(to: To, args: Args, kwargs: Named) -> bool:
-    calls, agent, method, options = *to[:3], to[3] or {}
+    calls, agent, method, options = to.calls, to.agent, to.method, to.options or {}
     if (scope := _scope_of(to, "tell", must_record=True)) is None:
         return False
     body, known = _parts(to, args, kwargs)
@@ -150,7 +150,7 @@ class ChildCall(Invocation):
     ) -> None:
         super().__init__(to, args, kwargs)
         self._method, self._body = method, current_run.get()
-        self._detached = detached or (to[3] or {}).get("on_cancel") == "finish"
+        self._detached = detached or (to.options or {}).get("on_cancel") == "finish"
         self.number = next(_numbers)
         """Orders the calls that `asyncio.as_completed` takes from a set."""
 
@@ -162,7 +162,7 @@ class ChildCall(Invocation):
     def _scope(self, *, must_record: bool) -> StepScope | BodyScope | None:
         if self._args is None:  # it was sent already
             return None
-        return _scope_of(self._to, self._to[2], must_record=must_record)
+        return _scope_of(self._to, self._to.method, must_record=must_record)
 
     def _add_id(self) -> None:
         """Keep a replay from starting another run through a client or another host."""
@@ -170,10 +170,15 @@ class ChildCall(Invocation):
         scope, args = current_scope(), self._args
         if args is not None and isinstance(scope, BodyScope) and _is_foreign(scope, self._to):
             options = _with_id(agent, method, args, self._kwargs, options or {})
-            self._to = calls, agent, method, options
+            self._to = To(calls, agent, method, options)
 
     def _child(self, args: Args, id_: str = "") -> Child:
-        calls, agent, method, options = *self._to[:3], self._to[3] or {}
+        calls, agent, method, options = (
+            self._to.calls,
+            self._to.agent,
+            self._to.method,
+            self._to.options or {},
+        )
         body, known = _parts(self._to, args, self._kwargs)
         method = calls.common_name(agent, method, options)
         asked_id = str(options.get("request_id", ""))
@@ -190,20 +195,27 @@ class ChildCall(Invocation):
 
     def _probes(self, scope: StepScope | BodyScope) -> bool:
         """Prepare to ask the agent whether the method is durable, or which ID the run gets."""
-        calls, agent, method, options = *self._to[:3], self._to[3] or {}
+        calls, agent, method, options = (
+            self._to.calls,
+            self._to.agent,
+            self._to.method,
+            self._to.options or {},
+        )
         own_ids = self._method and manner_of(self._method.function).own_ids
         is_clear = self._method is not None and not (own_ids and "request_id" in options)
         if is_clear or scope.has_child(method, agent):
             return False
-        self._to = calls, agent, method, {**options, PROBE: True}
+        self._to = To(calls, agent, method, {**options, PROBE: True})
         return True
 
     def __await__(self) -> Generator[Any, Any, Any]:
-        scope = self._scope(must_record=self._method is not None or is_recorded_ask(self._to[3]))
+        scope = self._scope(
+            must_record=self._method is not None or is_recorded_ask(self._to.options)
+        )
         return (yield from super().__await__() if scope is None else self._call(scope).__await__())
 
     async def _call(self, scope: StepScope | BodyScope) -> Any:
-        args, options = self._begin(), self._to[3] or {}
+        args, options = self._begin(), self._to.options or {}
         is_ask = is_recorded_ask(options) and not (self._method and self._method.durable)
         if isinstance(scope, BodyScope) and (is_ask or _is_foreign(scope, self._to)):
             value = await self._ask_in_step(scope, args)
@@ -227,15 +239,15 @@ class ChildCall(Invocation):
     async def _ask_in_step(self, scope: BodyScope, args: Args) -> Any:
         """Record an ask under the name of a child call, since only some hosts may know which."""
         to, child = self._to, self._child(args)
-        known = cast(ProxyTypeInfo, (to[3] or {}).get(KNOWN, _UNKNOWN))
-        name = scope.name(to[2], child.content)
+        known = cast(ProxyTypeInfo, (to.options or {}).get(KNOWN, _UNKNOWN))
+        name = scope.name(to.method, child.content)
 
         async def ask(step: StepScope) -> Any:
             await step.link_ask(name, child.content)
             options = _once_options(to, known, request_id=scope.request_id(name))
             if self._method is not None or _is_foreign(scope, to):
-                return await Invocation((*to[:3], options), *decode_call(child.body))
-            self._to = *to[:3], {**options, PROBE: True}
+                return await Invocation(to._replace(options=options), *decode_call(child.body))
+            self._to = to._replace(options={**options, PROBE: True})
             plain_args, self._kwargs = decode_call(child.body)
             try:
                 return await self._ask(plain_args)
@@ -272,7 +284,7 @@ class ChildCall(Invocation):
         if scope is None:
             return to, args, kwargs, None
         child = self._child(args)._replace(timeout_s=None)
-        options, name = dict(to[3] or {}), ""
+        options, name = dict(to.options or {}), ""
         if isinstance(scope, BodyScope):
             name = self._name(scope, child)
             options.setdefault("request_id", scope.child_id(name, child))
@@ -286,7 +298,7 @@ class ChildCall(Invocation):
             whole = whole._replace(independent=independent and not child.detached)
             return await scope.start(name or self._name(scope, child, id_), whole)
 
-        return (*to[:3], options), args, kwargs, start
+        return to._replace(options=options), args, kwargs, start
 
 
 def _probed_id(started: RunStarted) -> str:

@@ -13,7 +13,7 @@ import pytest
 from quorate.core.errors import AgentError, Cancelled, Compacted, NotCommitted, Timeout, UsageError
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging.cancellation import STOPPED_S
-from quorate.hosts.agents.messaging.invocation import Invocation
+from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
 from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
@@ -346,7 +346,7 @@ async def test_pieces_and_one_answer_are_not_mixed_up(harness: AgentCluster, at:
         await drain(once)
     once.close()
     calls = harness.hosts[0].runtime.agents.parts.calls
-    stranger = Invocation((calls, writer.name, "given", None), (), {})  # knows no classes
+    stranger = Invocation(To(calls, writer.name, "given", None), (), {})  # knows no classes
     with pytest.raises(UsageError, match="await"):
         await drain(stranger)
     writer.tell.count(3)  # nobody reads: it runs to its end
