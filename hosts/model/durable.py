@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar, cast, overlo
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.typed import Reader
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.turn import Turn, current_turn
 
 F = TypeVar("F", bound=Callable[..., Any])
 DURABLE: Final = "__quorate_durable__"
@@ -86,6 +86,21 @@ class RunStarter(Protocol):
         ...
 
 
+class _Services(Protocol):
+    runs: RunStarter
+    common_name: Callable[[str, str], str]
+
+
+class _Host(Protocol):
+    services: _Services
+
+
+class _HostedActivation(Protocol):
+    """What this module needs of `Activation`, which is in a higher layer."""
+
+    host: _Host
+
+
 def check_key_limit(key_limit: object) -> int:
     """Validate `key_limit=`, and return 0 for None. Raises `UsageError`."""
     if key_limit is None:
@@ -141,8 +156,9 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
 
     @wraps(method)
     async def begin(agent: Any, *args: Any, **kwargs: Any) -> None:
-        turn: Any = current_turn.get()
-        message, runs = turn.message, cast(RunStarter, turn.activation.host.services.runs)
+        turn = cast(Turn, current_turn.get())
+        message = turn.message
+        services = cast(_HostedActivation, turn.activation).host.services
         check_durable(agent.name, method.__name__)
         options: dict[str, Any] = message.options or {}
         asked = options.get("request_id", "")
@@ -152,8 +168,8 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
             asked = fitting_id(f"{agent.name}/{agent.life}/{asked}")
         if PROBE in options:
             raise RunStarted("the calling run starts this run as its child", run=PROBE + asked)
-        name = turn.activation.host.services.common_name(agent.name, method.__name__)
-        id_ = await runs.begin(agent.name, name, args, kwargs, asked)
+        name = services.common_name(agent.name, method.__name__)
+        id_ = await services.runs.begin(agent.name, name, args, kwargs, asked)
         if message.kind == "ask":
             raise RunStarted(
                 f"the call started run {id_!r}, which continues; get its result with "

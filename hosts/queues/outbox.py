@@ -22,6 +22,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
 from quorate.core.tasks import start_task
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
 from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
@@ -47,7 +48,7 @@ def committing_turn(delivery: str | None) -> Turn | None:
     turn = current_turn.get()
     if turn is None or not turn.can_write:
         return None
-    holder: Any = turn.activation
+    holder = activation_of(turn)
     if holder.anonymous:
         text = "an anonymous agent puts an exactly_once job even if its turn fails: name the agent"
         warnings.warn(text, stacklevel=1)
@@ -113,7 +114,7 @@ class JobOutbox(LeaderTask):
 
         `stored` has the values, with a reference in place of each large one.
         """
-        holder: Any = turn.activation
+        holder = activation_of(turn)
         if ref.jobs is not self._jobs:
             raise UsageError(
                 f"queue {ref.name!r}: only a handle of the agent's own host can put a job with "

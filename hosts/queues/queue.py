@@ -28,6 +28,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
@@ -326,7 +327,7 @@ class Queue(Generic[V]):
                 f"queue {self.name!r}: a job that is committed with the turn takes no request ID; "
                 "pass request_id= to the call of the agent"
             )
-        holder: Any = turn.activation
+        holder = activation_of(turn)
         outbox: JobOutbox = holder.host.services.job_outbox
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
         left_s = await self._declare_rules(self._transport.seconds(change.get("timeout")))

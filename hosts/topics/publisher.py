@@ -26,6 +26,7 @@ from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.machine import results
 from quorate.core.tuples import maker
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.topics import rows
@@ -247,12 +248,12 @@ class Publisher:
         turn = current_turn.get()
         if turn is None or not turn.can_write:
             return None
-        holder: Any = turn.activation
+        holder = activation_of(turn)
         theirs: Publisher = holder.host.services.topics.publisher
         return turn if not holder.anonymous and theirs.cluster() == self.cluster() else None
 
     def _with_commit(self, turn: Turn, row: Row, request: UpdateRequest) -> Any:
-        holder: Any = turn.activation
+        holder = activation_of(turn)
         if request.request_id:
             raise UsageError(
                 f"topic {row.topic!r}: publish() takes no request ID in a turn, because the "

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.errors import (
     Fenced,
@@ -176,7 +176,7 @@ class Crashes:
 
         The turn itself waits for isolation, because only the sender could deliver it later.
         """
-        activation: Any = turn.activation
+        activation = cast(Activation, turn.activation)
         guard = self.guard(activation, f"resent {id_}", "the message", suspect=True)
         assert guard is not None
         now = self.context.group.clock.monotonic

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, Protocol, cast
 
 from quorate.core.errors import (
     AgentError,
@@ -14,6 +14,7 @@ from quorate.core.errors import (
 )
 from quorate.core.overload_errors import NOT_STARTED, RAISED_IN
 from quorate.hosts.agents.state.reads import out_of_reach
+from quorate.hosts.model.activation_protocol import ActivationProtocol
 from quorate.hosts.model.turn import RUNNING, Turn
 
 GUARANTEED: Final = "guaranteed"
@@ -24,12 +25,22 @@ _COUNTS: Final = "_quorate_counts"
 """An attribute of an error. It travels with the error, like any plain attribute."""
 
 
+class _Host(Protocol):
+    is_stopping: bool
+
+
+class _HostedActivation(ActivationProtocol, Protocol):
+    """What this module needs of `Activation`, which imports it."""
+
+    host: _Host
+
+
 def counts(turn: Turn, error: BaseException) -> bool:
     """Return whether user code caused the failure of a turn, and not the cluster."""
     in_user_code = RUNNING in (turn.phase, turn.closed_in)
     if turn.stopped is not None:
         return in_user_code and bool(turn.interrupted_at)  # it exceeded its time limit
-    activation: Any = turn.activation
+    activation = cast(_HostedActivation, turn.activation)
     if not activation.holds or activation.host.is_stopping:
         return False
     if isinstance(error, Unavailable) and out_of_reach.get(error) == activation.name:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextvars import Context
 from copy import copy
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from quorate.core.codec import Malformed
 from quorate.core.errors import NotCommitted, QuorateError
@@ -144,7 +144,7 @@ class SharedCommit:
         self.turn = Turn(activation, first.message, first.started_at, shared=False)
         """Stands for all the turns in the commit."""
         self.turn.advance(RETURNED)
-        self.buffer = activation.state.begin(self.turn)
+        self.buffer: TurnBuffer = activation.state.begin(self.turn)
         self.outcomes: dict[Turn, tuple[bool, object]] = {}
         self.request_ids: set[str | None] = set()
         loop = activation.host.context.loop
@@ -203,7 +203,7 @@ class SharedCommit:
         activation.outbox.drain()  # first, or a caller with a reply could overtake those messages
         for turn, (ok, value) in self.outcomes.items():
             turn.advance(ENDED)
-            buffer: Any = turn.buffer
+            buffer = cast(TurnBuffer, turn.buffer)
             if error is not None:
                 has_writes = ok and (buffer.puts or buffer.strong or buffer.rows)
                 turn.stopped = copy(error if has_writes else self.error)
@@ -211,6 +211,6 @@ class SharedCommit:
                 continue
             if ok:
                 own = {"asked": buffer.receipt.asked, "level": buffer.weakest or "strong"}
-                buffer.receipt.__dict__.update(vars(self.buffer.receipt), **own)
+                vars(buffer.receipt).update(vars(self.buffer.receipt), **own)
             activation.reply(turn.message, ok, value)
         self.outcomes = {}  # the turns refer back to this object

@@ -323,5 +323,5 @@ def _is_checked(activation: Activation) -> bool:
 
 
 async def _restored(copies: StateCopies, why: str, agent: AgentHooks) -> None:
-    activation: Any = agent._activation  # pyright: ignore[reportPrivateUsage]
+    activation: Activation = agent._activation  # pyright: ignore[reportPrivateUsage]
     await copies.restore(activation, why)

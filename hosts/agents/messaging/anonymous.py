@@ -56,7 +56,7 @@ class NoState:
         while len(self._answers) > ANSWERS_MAX:
             del self._answers[next(iter(self._answers))]
 
-    def begin(self, turn: Any) -> Any:
+    def begin(self, turn: Turn) -> Any:
         raise UsageError("an agent without a name has no state to commit")
 
     def close(self) -> None:

@@ -7,9 +7,10 @@ that settles the reminder or the notice writes it, so the work is never both pen
 from __future__ import annotations
 
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, read_message
 from quorate.hosts.model.turn import Turn
@@ -36,7 +37,7 @@ def keep_dead_hook(
         repeats: Replace the dead letter of an earlier firing, so that one periodic reminder cannot
             push all other dead letters out of the list.
     """
-    holder: Any = turn.activation
+    holder = activation_of(turn)
     digest = blake2b(f"{holder.life}*{delivery.key}*{repeats}".encode(), digest_size=10).hexdigest()
     line = f"{holder.name}*{message.method}.{digest}*"
     key = f"{line}{delivery.due_ms:016x}"

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Unavailable, UsageError
@@ -20,6 +20,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter, letter_id
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
@@ -206,7 +207,7 @@ class DurableMessages(Deliveries):
         turn = current_turn.get()
         if turn is None:
             raise UsageError("a stored message must be handled in a turn")
-        activation: Any = turn.activation
+        activation = activation_of(turn)
         await activation.state.settled()
         key = str(delivery.key)
         message = self._read_message(key)
@@ -387,7 +388,7 @@ class DurableMessages(Deliveries):
 
 
 async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: DurableMessage) -> None:
-    activation: Any = turn.activation
+    activation = activation_of(turn)
     turn.message.sender = Sender(message.host, message.sender, message.epoch)
     turn.message.level = message.level
     method = activation.cls.method(message.method)

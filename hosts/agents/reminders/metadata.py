@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from quorate.core import codec, tracing
 from quorate.core.machine import commands
@@ -21,6 +21,7 @@ from quorate.hosts.model.durable_message import RETRY, retry_fields
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.state.buffer import TurnBuffer
     from quorate.hosts.model.activation_protocol import ActivationProtocol
     from quorate.hosts.model.turn import Turn
 
@@ -92,11 +93,11 @@ def retry_of(group: Group, name: str, reminder: Reminder) -> tuple[int, int, int
 
 def _pending(group: Group, turn: Turn, key: str) -> Row | None:
     """Return the row with the turn's own writes applied."""
-    buffer: Any = turn.buffer
-    notes: dict[tuple[str, str], bytes | None] = getattr(buffer, "notes", None) or {}
-    written = [row[2] for row in getattr(buffer, "rows", ()) if row[:2] == (NAMESPACE, key)]
-    if (NAMESPACE, key) in notes:
-        written.append(notes[NAMESPACE, key])
+    written: list[bytes | None] = []
+    if (buffer := cast("TurnBuffer | None", turn.buffer)) is not None:
+        written = [value for space, name, value in buffer.rows if (space, name) == (NAMESPACE, key)]
+        if (NAMESPACE, key) in buffer.notes:
+            written.append(buffer.notes[NAMESPACE, key])
     if not written:
         return _read(group.machine.kv_get(key, NAMESPACE))
     return None if written[-1] is None else Row(*codec.loads(written[-1]))

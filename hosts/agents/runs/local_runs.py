@@ -21,6 +21,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.tracing import capture
+from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
@@ -315,7 +316,7 @@ class LocalRuns(Deliveries):
         id_, turn = str(delivery.key), current_turn.get()
         if turn is None:
             raise UsageError("a run must begin in a turn")
-        activation: Any = turn.activation
+        activation = activation_of(turn)
         journal = Journal(self._bindings, activation, id_)
         run = journal.run
         if run.status in OVER:

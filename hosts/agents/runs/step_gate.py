@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.runs.rows import RUNS, read_run
 from quorate.hosts.model.turn import current_turn
 
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 Wake = Callable[[], object]
 Step = TypeVar("Step")
 Runner = TypeVar("Runner")
-step_owner: ContextVar[Any] = ContextVar("quorate_step_owner", default=None)
+step_owner: ContextVar[Activation | None] = ContextVar("quorate_step_owner", default=None)
 """Set while a step runs user code: the activation of its agent."""
 
 
@@ -146,9 +147,10 @@ class StepGate(Generic[Step, Runner]):
 def waiting_for(run_id: str) -> Generator[None]:
     """Let a run pass the gate while the calling step or turn, if there is one, waits for it."""
     turn = current_turn.get()
-    activation: Any = step_owner.get() if turn is None else turn.activation
+    activation = step_owner.get() if turn is None else activation_of(turn)
     if activation is None:
         yield
         return
-    with activation.host.services.runs.gate.awaited(run_id, activation.name):
+    gate: StepGate[Any, Any] = activation.host.services.runs.gate
+    with gate.awaited(run_id, activation.name):
         yield

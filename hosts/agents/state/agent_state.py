@@ -41,7 +41,7 @@ from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateListing, StateReads, decoded, version_for_cas
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.turn import Turn, current_turn
 
 SETTLE_S: Final = 5.0
 
@@ -478,10 +478,12 @@ class AgentState(PublicApi, TypedKeys):
 
     # --- for the activation -----------------------------------------------------------------------
 
-    def begin(self, turn: Any) -> TurnBuffer:
+    def begin(self, turn: Turn | None) -> TurnBuffer:
         """Return the write buffer of a turn, creating it if necessary."""
+        assert turn is not None  # callers pass `current_turn.get()`
         if turn.buffer is None:
             turn.buffer = self._committer.begin()
+        assert isinstance(turn.buffer, TurnBuffer)
         return turn.buffer
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
@@ -563,9 +565,10 @@ class AgentState(PublicApi, TypedKeys):
 
     def _mine(self) -> TurnBuffer | None:
         """Return the write buffer of this agent's current turn, if any."""
-        turn: Any = current_turn.get()
+        turn = current_turn.get()
         if turn is None or turn.closed or turn.activation is not self._holder:
             return None
+        assert turn.buffer is None or isinstance(turn.buffer, TurnBuffer)
         return turn.buffer
 
     def _undo(self) -> Undo | None:
@@ -600,7 +603,7 @@ class AgentState(PublicApi, TypedKeys):
                 "cannot reach a majority, so strong writes are not possible"
             )
 
-    def _why_not(self, turn: Any, key: str) -> str:
+    def _why_not(self, turn: Turn | None, key: str) -> str:
         what = f"agent {self._holder.name!r}, key {key!r:.60}"
         if turn is None:
             return f"{what}: state can be written only in a turn: call a method of the agent"

@@ -14,7 +14,7 @@ import asyncio
 import heapq
 from collections.abc import Collection
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from quorate.consistency.store.rpc import RELEASE
 from quorate.core import codec
@@ -100,6 +100,16 @@ class _DeleteResults(NamedTuple):
                 sizes.discard(key)
 
 
+class _State(Protocol):
+    def begin(self, turn: Turn) -> TurnBuffer: ...
+
+
+class _StateHolder(Protocol):
+    """What this module needs of `Activation`, which imports it."""
+
+    state: _State
+
+
 class StoredResults:
     """The stored results of one activation."""
 
@@ -158,7 +168,7 @@ class StoredResults:
         answer = encoded(value, what)
         group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
         end_ms = group.time.now_ms() + int(kept_s * 1000)
-        buffer: TurnBuffer = cast(Any, turn.activation).state.begin(turn)
+        buffer = cast(_StateHolder, turn.activation).state.begin(turn)
         buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer]))
         buffer.result_bytes = len(answer)
         heapq.heappush(self._kept, (end_ms, key))

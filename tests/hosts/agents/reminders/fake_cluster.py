@@ -53,6 +53,7 @@ class FakeBuffer:
         self._activation = activation
         self.writes: dict[str, bytes] = {}
         self.rows: list[tuple[str, str, bytes | None]] = []
+        self.notes: dict[tuple[str, str], bytes | None] = {}
 
     def add_row(self, namespace: str, key: str, value: bytes | None) -> None:
         self.rows.append((namespace, key, value))
