@@ -27,10 +27,10 @@ from quorate.hosts.agents.messaging.proxy_types import (
     Args,
     Named,
     ProxyTypeInfo,
-    StartedRuns,
     is_stoppable,
-    taken_out,
+    split_type_info,
 )
+from quorate.hosts.agents.messaging.run_protocols import StartedRuns
 from quorate.hosts.agents.messaging.tell_queues import (
     SENT,
     UNDELIVERED_FIRST_S,
@@ -178,9 +178,7 @@ class RemoteCalls:
         self, name: str, call: Call, timeout_s: float, *, lasts: bool
     ) -> tuple[PendingCall, Signature | None]:
         target, method, args, kwargs, options = call
-        options, known = taken_out(
-            {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
-        )
+        options, known = split_type_info(options, args, kwargs)
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
         wait_s = travel.pop(WAIT_S, 0)
         if travel.pop(PATIENT, False):
@@ -253,9 +251,7 @@ class RemoteCalls:
         """Keep a guaranteed tell in this client until the agent has acknowledged it."""
         self._link.check()
         target, method, args, kwargs, options = call
-        options, known = taken_out(
-            {KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs
-        )
+        options, known = split_type_info(options, args, kwargs)
         body = encode_call(args, kwargs, method)
         sent: Named = {name: options[name] for name in SENT if name in options}
         sent[KNOWN] = ProxyTypeInfo(None, known.starts)

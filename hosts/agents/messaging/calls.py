@@ -34,8 +34,9 @@ from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_r
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
+from quorate.hosts.agents.messaging.local_methods import LocalMethods
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, LocalMethods, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, split_type_info
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
@@ -46,7 +47,7 @@ from quorate.hosts.model.turn import Turn, current_turn
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.agents.messaging.proxy_types import Interceptor, StartedRuns
+    from quorate.hosts.agents.messaging.run_protocols import Interceptor, StartedRuns
     from quorate.hosts.model.context import AgentContext
 
 S = TypeVar("S", bound=OutgoingMessage)
@@ -237,7 +238,7 @@ class Calls:
             raise self._stopped
         known = None
         if options is not None and KNOWN in options:
-            options, known = taken_out(options, args, kwargs)
+            options, known = split_type_info(options, args, kwargs)
         options = (along(options) if in_use() else options) or None
         message = make(self, target, kind, method, options)
         message.take_arguments(args, kwargs)

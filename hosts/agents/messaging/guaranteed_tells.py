@@ -35,7 +35,7 @@ from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.activation.priority_mailbox import RANKS, rank_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, split_type_info
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
@@ -163,7 +163,7 @@ class GuaranteedSender:
         refuse_if_replaced()
         turn, starts, kind = current_turn.get(), None, ""
         if KNOWN in options:
-            options, known = taken_out(options, args, kwargs)
+            options, known = split_type_info(options, args, kwargs)
             starts, kind = known.starts, known.kind
         retry: Retry = options.get("retry") or RETRY
         body = wire.encode_call(args, kwargs, method)

@@ -33,7 +33,7 @@ from quorate.core.overload_errors import MailboxTimeout, OverloadTimeout
 from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.agents.messaging.proxy_types import started
+from quorate.hosts.agents.messaging.proxy_types import start_missing_agent
 from quorate.hosts.agents.messaging.route_flushes import Flushes
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
@@ -376,7 +376,7 @@ class MessageRouter:
         directory = self._directory
         record = directory.lookup(target)
         if record is None:
-            if await started(hold.messages(), until):
+            if await start_missing_agent(hold.messages(), until):
                 return "", 0
             left_s = min(max(0.0, until - self._clock()), self._group.timeout_s)
             await self._group.read_point("linearizable", left_s)

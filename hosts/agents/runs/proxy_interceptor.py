@@ -13,7 +13,13 @@ from quorate.core.errors import RunStarted
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, ProxyTypeInfo, taken_out
+from quorate.hosts.agents.messaging.proxy_types import (
+    KNOWN,
+    Args,
+    Named,
+    ProxyTypeInfo,
+    split_type_info,
+)
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
     StepScope,
@@ -83,7 +89,7 @@ def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Nam
 
 
 def _parts(to: To, args: Args, kwargs: Named) -> tuple[bytes, ProxyTypeInfo]:
-    known = taken_out({KNOWN: _UNKNOWN, **(to.options or {})}, args, kwargs)[1]
+    known = split_type_info(to.options, args, kwargs)[1]
     return encode_call(args, kwargs, to.method), known
 
 

@@ -21,7 +21,7 @@ from quorate.core.pagination import LocalPages, Page, Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, taken_out
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, split_type_info
 from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.call_scopes import current_scope
 from quorate.hosts.agents.runs.concurrency_keys import check_key
@@ -86,7 +86,7 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bo
     to, args, kwargs, start_child = call.taken() if starts else Invocation.taken(call)
     _, name, method, options = to
     check_durable(name, method)
-    options, known = taken_out({KNOWN: ProxyTypeInfo(None, None), **(options or {})}, args, kwargs)
+    options, known = split_type_info(options, args, kwargs)
     return _Call(name, method, args, kwargs, options, known, start_child)
 
 

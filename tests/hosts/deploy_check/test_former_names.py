@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.directory.host_lease import HostLease
-from quorate.hosts.agents.messaging import proxy_types
+from quorate.hosts.agents.messaging import local_methods
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.topics import declarations
@@ -193,7 +193,7 @@ def test_old_and_new_hosts_call_each_other(new, older_release, monkeypatch):
 
 
 def test_sending_the_new_name_to_an_old_host_is_caught(monkeypatch):
-    monkeypatch.setattr(proxy_types, "common_name", lambda names, hosts: names[0])
+    monkeypatch.setattr(local_methods, "common_name", lambda names, hosts: names[0])
     with pytest.raises(quorate.QuorateError, match="no method 'put'"):
         run_scenario(call_across_versions(Basket))
 

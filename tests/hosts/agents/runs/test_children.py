@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.messaging.proxy_types import LocalMethods
+from quorate.hosts.agents.messaging.local_methods import LocalMethods
 from quorate.hosts.agents.runs import child_links
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
