@@ -147,7 +147,7 @@ class AgentState(PublicApi, TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         await self._reads.bring(full, self._plane.until(options.get("timeout")))
-        state = buffer.drafts.get(full) or self._progress.core.crdt(full)
+        state = buffer.drafts.get(full) or self._progress.keyspace.crdt(full)
         if state is None:
             return await self._put(key, None, options)
         return await self.operate(key, state.kind, "reset", [], **options)
@@ -158,7 +158,7 @@ class AgentState(PublicApi, TypedKeys):
         requested = parse_write(options, self._level(), key, crdt=False)
         if requested.level == "strong":
             self._refuse_degraded(key)
-        if not self._progress.core.whole or self._progress.in_doubt:
+        if not self._progress.keyspace.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         self._reads.refuse_crdt(full)
         return buffer.put_any_size(full, value, requested)
@@ -245,7 +245,7 @@ class AgentState(PublicApi, TypedKeys):
         view = await self._reads.view(full, "latest", buffer, None, until)
         current = version_for_cas(view)
         present = current.seq if current is not None and view.exists else 0
-        strong = self._progress.core.record(full)
+        strong = self._progress.keyspace.record(full)
         # A linearizable read shows the strong version, which is as good while the value is equal.
         is_hidden = version == strong.version and view.exists and is_weak(view)
         if version != present and not (is_hidden and view.value == strong.value):
@@ -282,7 +282,7 @@ class AgentState(PublicApi, TypedKeys):
         requested = parse_write(options, self._level(), key, crdt=True)
         if buffer.earlier is not None:  # they may have given the key another type
             await wait_for_earlier_turns()
-        if not self._progress.core.whole or self._progress.in_doubt:
+        if not self._progress.keyspace.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         state = self._reads.state_of(full, kind)
         return buffer.operate(full, kind, op, args, state, requested)
@@ -540,8 +540,8 @@ class AgentState(PublicApi, TypedKeys):
     def close(self) -> None:
         """Release the state when its activation ends."""
         if self._committer.is_sending:
-            self._progress.unknown = True
-        self._progress.is_closed = True
+            self._progress.on_outcome_unknown()
+        self._progress.close()
         self._on_closed(self._progress)
 
     def statistics(self) -> dict[str, object]:

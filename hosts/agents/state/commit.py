@@ -38,6 +38,7 @@ from quorate.core.errors import (
     Unavailable,
 )
 from quorate.core.group.agent_commands import CommitResult
+from quorate.core.machine.agents.agent_commands import Mark, Write
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.state import apply, deduplication, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
@@ -46,7 +47,7 @@ from quorate.hosts.agents.state.buffer import STRONG_WRITES_MAX, Dots, TurnBuffe
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
-from quorate.hosts.agents.state.progress import Mark, Progress, Write
+from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.redo import plan_redo
@@ -66,7 +67,7 @@ class Committer:
         self._resolver = resolver
         self._pause = pause
         self._plane = progress.plane
-        self._core = progress.core
+        self._core = progress.keyspace
         self.on_step: Callable[[str], None] = lambda step: None
         """Called with "asked", "strong", "local" and "held" (on disk) as a commit proceeds."""
         self.is_sending = False
@@ -226,7 +227,7 @@ class Committer:
         self, buffer: TurnBuffer, local: LocalPart | None, marks: Sequence[Mark], until: float
     ) -> CommitResult:
         progress, plane = self._progress, self._plane
-        holder, name = progress.holder, progress.core.name
+        holder, name = progress.holder, progress.keyspace.name
         if holder.degraded or plane.context.cut_off():
             raise NoQuorum(
                 f"agent {holder.name!r}: host {plane.host_id!r} cannot reach a majority, so "
@@ -268,12 +269,12 @@ class Committer:
         finally:
             self.is_sending = False
         if redo is not None:
-            progress.redo, progress.closed_redo = redo.entries, redo.closed
+            progress.on_redo_stored(redo.entries, redo.closed)
         progress.committed(done.index)
         return done
 
     def _mark_unknown(self) -> None:
-        self._progress.unknown = True
+        self._progress.on_outcome_unknown()
         self._progress.usage.sizes.clear()
 
     # --- the local part ---------------------------------------------------------------------------
@@ -290,23 +291,22 @@ class Committer:
                     "sure that it runs the agent; the turn was rolled back"
                 )
             # The strong part has committed, so the turn cannot be rolled back any more.
-            progress.redo_due = True
+            progress.defer_local_part()
             return None
         try:
             progress.admit(local)
         except QuorateError:
             if committed is None:
                 raise
-            progress.redo_due = True
+            progress.defer_local_part()
             await self._redo_local(until)
             return None
         buffer.has_effect = True
         update = progress.apply(local, self._deps(buffer))
         deleted_values.on_applied(progress, local.puts)
         if committed is not None:
-            progress.redo_seqs[local.mark.place] = update.seq
-            while len(progress.redo_seqs) > 2 * REDO_ENTRIES_MAX:
-                del progress.redo_seqs[next(iter(progress.redo_seqs))]
+            progress.on_redo_applied(local.mark, update.seq)
+            progress.trim_redo_seqs(2 * REDO_ENTRIES_MAX)
         self.on_step("local")
         return update
 

@@ -30,12 +30,12 @@ CALL_S: Final = 5.0
 def is_deleted(progress: Progress, key: str) -> bool:
     """Return whether the key's strong value waits to be freed."""
     deleted = progress.deleted.get(key)
-    return deleted is not None and deleted.stamp == progress.core.floor(key)
+    return deleted is not None and deleted.stamp == progress.keyspace.floor(key)
 
 
 def freed_bytes(progress: Progress, key: str) -> int:
     """Return the size that a weaker delete of the key takes off the agent's strong state."""
-    value = progress.core.record(key).value if progress.core.floor(key) else None
+    value = progress.keyspace.record(key).value if progress.keyspace.floor(key) else None
     if value is None or size_of(value) < LARGE_BYTES_MIN or is_deleted(progress, key):
         return 0
     return len(progress.keys.own(key)) + size_of(value)
@@ -54,7 +54,7 @@ def free_later(progress: Progress, key: str) -> None:
     """Free the key's strong value in the background."""
     if not progress.deleted:
         progress.plane.spawn(_free_all(progress), "free deleted agent state")
-    progress.deleted[key] = DeletedValue(progress.core.floor(key), progress.last_own_seq)
+    progress.deleted[key] = DeletedValue(progress.keyspace.floor(key), progress.last_own_seq)
     progress.usage.sizes.pop(key, None)
 
 
@@ -63,7 +63,7 @@ async def _free_all(progress: Progress) -> None:
     plane, failures = progress.plane, 0
     while progress.deleted and not progress.is_closed:
         key, deleted = next(iter(progress.deleted.items()))
-        record = progress.core.record(key)
+        record = progress.keyspace.record(key)
         if record.stamp != deleted.stamp:  # freed or overwritten
             del progress.deleted[key]
             failures = 0

@@ -101,7 +101,7 @@ class AgentLogStorage(BaseLogStorage):
     def peek(self, key: str) -> Any:
         buffer = self.turns.mine()
         is_written, value = (False, None) if buffer is None else buffer.shown(key)
-        return decoded(value if is_written else self._progress.core.view(key).value)
+        return decoded(value if is_written else self._progress.keyspace.view(key).value)
 
     async def fetch(self, key: str, level: Any, session: Any, timeout: float | None) -> Any:
         return decoded((await self._view(key, timeout)).value)
@@ -234,7 +234,7 @@ class StrongRecords:
         if buffer is not None and key in buffer.strong:
             value = buffer.strong[key]
         else:
-            value = self._progress.core.record(key).value
+            value = self._progress.keyspace.record(key).value
         return decoded(value)
 
     def length(self) -> int:

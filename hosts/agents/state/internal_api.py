@@ -25,7 +25,7 @@ async def size_after_turn(state: AgentState) -> int:
 
 def has_strong_value(state: AgentState, key: str) -> bool:
     """Return whether the group stores a value for the key, even one that a weak write hides."""
-    return state._progress.core.record(state._keys.full(key)).value is not None
+    return state._progress.keyspace.record(state._keys.full(key)).value is not None
 
 
 def delete_events(state: AgentState, log: str, numbers: Iterable[int]) -> None:

@@ -29,7 +29,7 @@ def apply_quickly(progress: Progress, buffer: TurnBuffer) -> Update | None:
         or not progress.holder.holds
     ):
         return None
-    core, replica = progress.core, progress.plane.replica
+    core, replica = progress.keyspace, progress.plane.replica
     name, read, prefix_bytes = core.name, replica.read, len(progress.keys.prefix)
     used, updates = usage.local + buffer.op_bytes, 1 + len(buffer.puts)
     prepare = replica.writer.prepare

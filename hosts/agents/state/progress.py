@@ -1,6 +1,8 @@
-"""Tracks one activation's last turn, the updates that it has seen, and its unresolved commits.
+"""`Progress`: how far one activation's state has been committed and replicated.
 
-Recovery and commits update these values. Only `fetch_current` waits.
+A turn has a *strong part*, which the Raft group commits, and a *local part*, which this host's
+replica applies and sends to the other owners. The local part ends with a *turn marker*. If a turn
+has both parts, the strong one carries a *redo record*, from which the local one can be repeated.
 """
 
 from __future__ import annotations
@@ -15,10 +17,10 @@ from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.machine.agents.agent_commands import Mark, Write
 from quorate.hosts.agents.state import apply
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.keys import Keys, Usage
+from quorate.hosts.agents.state.marker_scan import MarkerScan
 from quorate.hosts.agents.state.markers import (
     NO_TURN,
     Redo,
@@ -29,14 +31,12 @@ from quorate.hosts.agents.state.markers import (
 )
 from quorate.hosts.model.activation_protocol import ActivationProtocol
 
-__all__ = ["Bindings", "Fetch", "Mark", "Progress", "Write"]
-
 
 class Fetch(Protocol):
     """Brings a key's state here from an owner that has all of `past`."""
 
     async def __call__(
-        self, core: Keyspace, key: str, until: float, past: Past, *, first: str
+        self, keyspace: Keyspace, key: str, until: float, past: Past, /, *, first: str
     ) -> None: ...
 
 
@@ -59,131 +59,156 @@ class DeletedValue(NamedTuple):
 
 @dataclass(eq=False, repr=False, slots=True)
 class Progress:
-    """The commit and replication progress of one activation's state."""
+    """The commit and replication progress of one activation's state.
+
+    Other modules change it through its methods, unless a field says otherwise. Only `fetch_current`
+    waits.
+    """
 
     holder: ActivationProtocol
+    """The activation whose state this is."""
     keys: Keys
-    core: Keyspace
+    keyspace: Keyspace
+    """The store that holds the state of all agents."""
     plane: StoreContext
+    """This host's replica, clock and Raft group."""
     bindings: Bindings
     fetch: Fetch
     usage: Usage
+
+    # Turn markers
     mark: TurnMark = NO_TURN
     """The last turn whose local updates are in this host's replica."""
-    found: TurnMark = NO_TURN
+    initial_mark: TurnMark = NO_TURN
     """What `mark` was when the activation began."""
-    last: tuple[int, int] = (0, 0)
-    """The dot of the agent's last local update."""
-    seen: Past = field(default_factory=lambda: Past({}))
-    """The other updates that it has seen, and the index of its last strong commit."""
-    former: list[str] = field(default_factory=list[str])
+    _stale_marker_keys: list[str] = field(default_factory=list[str])
     """The markers of earlier epochs, which the first turn of this epoch deletes."""
-    _turn_key: tuple[int, str] = (0, "")
+    _cached_turn_key: tuple[int, str] = (0, "")
+    """(epoch, the key of its marker)"""
     _minority_id: int = 0
     """Replaces the epoch in the dots of turns without a majority."""
-    is_writing: bool = False
-    """Whether its updates are being applied to the replica right now."""
-    unknown: bool = False
+
+    # Commits that are not resolved: see `unknown_commits.py`
+    is_outcome_unknown: bool = False
     """Whether a strong commit has an unknown outcome: it may have happened, or may still."""
-    redo_due: bool = False
-    """The local part of a turn that was committed is not in the replica yet."""
-    redo: list[Redo] = field(default_factory=list[Redo])
+    _is_redo_due: bool = False
+    """Whether the local part of a committed turn is not in the replica yet."""
+
+    # Redo records
+    open_redo: list[Redo] = field(default_factory=list[Redo])
     """The entries of the last redo record."""
     closed_redo: ClosedRedo = field(default_factory=ClosedRedo)
     redo_seqs: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
     """(epoch, number) of a turn -> this host's update that contained its local part."""
-    brought: set[str] = field(default_factory=set[str])
-    """The keys that this host does not own, and has fetched from their owners."""
-    owner: str = ""
+
+    # What the agent has written and seen
+    last_actor: int = 0
+    """The replica that made the agent's last local update, or 0 if there is none."""
+    _last_seq: int = 0
+    """The number of that update."""
+    seen: Past = field(default_factory=lambda: Past({}))
+    """The other updates that it has seen, and the index of its last strong commit."""
+
+    # The owners, if this host is not one of them
+    preferred_owner: str = ""
     """The owner that was last found up to date. It is asked first: a stale one costs a wait."""
-    deleted: dict[str, DeletedValue] = field(default_factory=dict[str, DeletedValue])
-    """The strong values that weaker deletes have hidden, and that are not freed yet."""
     has_late_writes: bool = False
     """Whether an owner is known to have writes that another host made for the agent."""
+
+    deleted: dict[str, DeletedValue] = field(default_factory=dict[str, DeletedValue])
+    """The strong values that weaker deletes have hidden. `deleted_values.py` manages them."""
+    is_writing: bool = False
+    """Whether a local part is being applied right now. `local_commit.py` sets it too."""
     is_closed: bool = False
 
-    @property
-    def in_doubt(self) -> bool:
-        return self.unknown or self.redo_due
+    # --- start and end ----------------------------------------------------------------------------
 
-    # --- positions --------------------------------------------------------------------------------
+    def continue_from(self, scan: MarkerScan) -> None:
+        """Start after the last turn that recovery has found."""
+        self.mark = self.initial_mark = scan.mark
+        self.usage.local = scan.mark.used_bytes
+        if self.is_home:
+            self._stale_marker_keys = [key for key in scan.keys if key != self.turn_key()]
+        if not scan.actor:
+            return
+        self.wrote(scan.actor, scan.seq)
+        if scan.actor == self.plane.replica.actor:
+            for entry in self.read_redo():
+                if entry.mark.place <= scan.mark.place:
+                    self.on_redo_applied(entry.mark, scan.seq)
+
+    def close(self) -> None:
+        """Record that the activation has ended."""
+        self.is_closed = True
+
+    # --- owners -----------------------------------------------------------------------------------
 
     @property
     def is_home(self) -> bool:
         """Whether this host owns the agent's keys. All of them have the same owners."""
-        core = self.core
-        return core.whole or core.is_home(self.keys.turns)
-
-    def next_mark(self, used_bytes: int) -> TurnMark:
-        """Return the marker for the turn that is being committed."""
-        epoch, mark, found = self.holder.epoch, self.mark, self.found
-        if mark.epoch == epoch:
-            return TurnMark(epoch, mark.number + 1, used_bytes, *mark[3:])
-        return TurnMark(epoch, mark.number + 1, used_bytes, found.epoch, found.number)
-
-    def dots_of_next_turn(self) -> tuple[int, int]:
-        """Return (the actor ID, the dot just before the next turn's range)."""
-        ahead = 2 if self.in_doubt else 1
-        epoch = self.holder.epoch
-        if self.holder.degraded:
-            # The majority may run the agent under the same epoch. Equal dots would not merge.
-            epoch = self._minority_id = self._minority_id or self.plane.group.rng.getrandbits(52)
-        return actor_of(epoch), first_dot(self.mark.number + ahead)
-
-    # --- reading ----------------------------------------------------------------------------------
-
-    def turn_key(self) -> str:
-        """Return the key of this epoch's turn marker."""
-        epoch = self.holder.epoch
-        if self._turn_key[0] != epoch:
-            self._turn_key = (epoch, self.keys.turn(epoch))
-        return self._turn_key[1]
-
-    def read_redo(self) -> list[Redo]:
-        """Read all redo records from this host's copy of the group. Raises `CorruptStorage`."""
-        entries: list[Redo] = []
-        sizes: list[int] = []
-        self.redo = []
-        while (data := self.core.record(self.keys.redo_record(len(sizes))).value) is not None:
-            self.redo = decode_redo(data, f"agent {self.keys.agent!r}")
-            entries += self.redo
-            sizes.append(len(data))
-        self.closed_redo = ClosedRedo(tuple(sizes[:-1]))
-        return entries
-
-    def kept_redo(self) -> list[Redo]:
-        """Return the last record's entries that no other owner is known to have yet."""
-        seqs = self.redo_seqs
-        return [one for one in self.redo if self.is_only_here(seqs.get(one.mark.place, 0))]
+        return self.keyspace.whole or self.keyspace.is_home(self.keys.turns)
 
     def is_only_here(self, seq: int) -> bool:
         """Return whether there are other owners, and none is known to have this local update.
 
         0 stands for an update that came from another owner's disk before this activation.
         """
-        core, key, me = self.core, self.keys.turns, self.plane.host_id
-        if not seq or core.homes(key) == self.plane.me:
+        if not seq or self.keyspace.homes(self.keys.turns) == self.plane.me:
             return False
-        return all(host == me for host in self.plane.replica.holders(core.name, key, seq))
+        holders = self.plane.replica.holders(self.keyspace.name, self.keys.turns, seq)
+        return all(host == self.plane.host_id for host in holders)
 
-    @property
-    def last_own_seq(self) -> int:
-        """The agent's last local update, or 0 if another host made it."""
-        actor, seq = self.last
-        return seq if actor == self.plane.replica.actor else 0
+    def prefer_owner(self, host: str) -> None:
+        """Record that an owner was up to date."""
+        self.preferred_owner = host
 
-    # --- what was written and seen ----------------------------------------------------------------
+    def on_late_writes(self) -> None:
+        """Record that an owner has writes that another host made for the agent."""
+        self.has_late_writes = True
+
+    async def fetch_current(self, key: str, until: float) -> None:
+        """Fetch `key` from an owner that has the agent's writes. Raises `NotCommitted`."""
+        await self.fetch(self.keyspace, key, until, self.past_elsewhere, first=self.preferred_owner)
+
+    # --- the next turn ----------------------------------------------------------------------------
+
+    def turn_key(self) -> str:
+        """Return the key of this epoch's turn marker."""
+        epoch, key = self._cached_turn_key
+        if epoch != self.holder.epoch:
+            key = self.keys.turn(self.holder.epoch)
+            self._cached_turn_key = (self.holder.epoch, key)
+        return key
+
+    def next_mark(self, used_bytes: int) -> TurnMark:
+        """Return the marker for the turn that is being committed."""
+        epoch = self.holder.epoch
+        mark = self.mark
+        if mark.epoch == epoch:
+            return TurnMark(epoch, mark.number + 1, used_bytes, mark.from_epoch, mark.from_number)
+        return TurnMark(epoch, mark.number + 1, used_bytes, *self.initial_mark.place)
+
+    def dots_of_next_turn(self) -> tuple[int, int]:
+        """Return (the actor ID, the dot just before the next turn's range)."""
+        turns_ahead = 2 if self.in_doubt else 1  # the turn in doubt may take the next number
+        epoch = self.holder.epoch
+        if self.holder.degraded:
+            # The majority may run the agent under the same epoch. Equal dots would not merge.
+            epoch = self._minority_id = self._minority_id or self.plane.group.rng.getrandbits(52)
+        return actor_of(epoch), first_dot(self.mark.number + turns_ahead)
+
+    # --- the local part ---------------------------------------------------------------------------
 
     def admit(self, part: LocalPart) -> None:
         """Raise if the replica would refuse any update of a turn, or else reserve their batch."""
-        apply.check_keys(self.core, part, self.keys.turn(part.mark.epoch))
+        apply.check_keys(self.keyspace, part, self.keys.turn(part.mark.epoch))
         self.plane.replica.admit(part.updates, part.size_bytes)
 
     def apply(self, part: LocalPart, deps: dict[int, int] | None) -> Update:
         """Apply a turn's local part. Call `admit` first, without yielding in between."""
         self.is_writing = True
         try:
-            update = apply.apply(self.core, part, self.keys.turn(part.mark.epoch), deps)
+            update = apply.apply(self.keyspace, part, self.keys.turn(part.mark.epoch), deps)
             self.applied(part.mark, update)
         finally:
             self.is_writing = False
@@ -194,41 +219,104 @@ class Progress:
         self.mark = mark
         self.usage.local = mark.used_bytes
         self.wrote(self.plane.replica.actor, update.seq)
-        if self.former and mark.epoch == self.holder.epoch:
-            # The new marker supersedes them. The turn has been applied and must not fail now, so a
-            # later turn deletes what the clock or a busy disk refuses.
-            with suppress(Unavailable):
-                while self.former:
-                    self.plane.replica.put(self.core.name, self.former[0], None)
-                    del self.former[0]
+        if self._stale_marker_keys and mark.epoch == self.holder.epoch:
+            self._delete_stale_markers()
+
+    def _delete_stale_markers(self) -> None:
+        # The turn has been applied and must not fail now, so a later turn deletes what the clock or
+        # a busy disk refuses.
+        with suppress(Unavailable):
+            while self._stale_marker_keys:
+                self.plane.replica.put(self.keyspace.name, self._stale_marker_keys[0], None)
+                del self._stale_marker_keys[0]
+
+    # --- commits that are not resolved ------------------------------------------------------------
+
+    @property
+    def in_doubt(self) -> bool:
+        """Whether the replica may lack a committed turn."""
+        return self.is_outcome_unknown or self._is_redo_due
+
+    def on_outcome_unknown(self) -> None:
+        """Record that a strong commit was sent, and that no answer will come."""
+        self.is_outcome_unknown = True
+
+    def on_rebound(self) -> None:
+        """Record that the agent has a new epoch, so no earlier commit can still happen."""
+        self.is_outcome_unknown = False
+
+    def defer_local_part(self) -> None:
+        """Record that a committed turn's local part must be applied from its redo record."""
+        self._is_redo_due = True
+
+    def on_redone(self) -> None:
+        """Record that the replica has the local parts of all committed turns."""
+        self._is_redo_due = False
+
+    # --- redo records -----------------------------------------------------------------------------
+
+    def read_redo(self) -> list[Redo]:
+        """Read all redo records from this host's copy of the group. Raises `CorruptStorage`."""
+        entries: list[Redo] = []
+        sizes: list[int] = []
+        self.open_redo = []
+        while (data := self.keyspace.record(self.keys.redo_record(len(sizes))).value) is not None:
+            self.open_redo = decode_redo(data, f"agent {self.keys.agent!r}")
+            entries += self.open_redo
+            sizes.append(len(data))
+        self.closed_redo = ClosedRedo(tuple(sizes[:-1]))
+        return entries
+
+    def kept_redo(self) -> list[Redo]:
+        """Return the last record's entries that no other owner is known to have yet."""
+        seqs = self.redo_seqs
+        return [redo for redo in self.open_redo if self.is_only_here(seqs.get(redo.mark.place, 0))]
+
+    def on_redo_stored(self, entries: list[Redo], closed: ClosedRedo) -> None:
+        """Record the redo records that a strong commit has left."""
+        self.open_redo = entries
+        self.closed_redo = closed
+
+    def on_redo_applied(self, mark: TurnMark, seq: int) -> None:
+        """Record which local update contains the local part of a turn that has a redo entry."""
+        self.redo_seqs[mark.place] = seq
+
+    def trim_redo_seqs(self, turns_max: int) -> None:
+        """Forget the local updates of all but the latest turns."""
+        while len(self.redo_seqs) > turns_max:
+            del self.redo_seqs[next(iter(self.redo_seqs))]
+
+    # --- what was written and seen ----------------------------------------------------------------
+
+    @property
+    def last_own_seq(self) -> int:
+        """The agent's last local update, or 0 if another host made it."""
+        return self._last_seq if self.last_actor == self.plane.replica.actor else 0
 
     @property
     def past(self) -> Past:
         """The updates that the agent wrote and saw. A host that has them has its whole state."""
-        actor, seq = self.last
-        if not actor:
+        if not self.last_actor:
             return self.seen
         vector = dict(self.seen.vector)
-        vector[actor] = max(seq, vector.get(actor, 0))
+        vector[self.last_actor] = max(self._last_seq, vector.get(self.last_actor, 0))
         return self.seen._replace(vector=vector)
-
-    async def fetch_current(self, key: str, until: float) -> None:
-        """Fetch `key` from an owner that has the agent's writes. Raises `NotCommitted`."""
-        await self.fetch(self.core, key, until, self.past_elsewhere, first=self.owner)
 
     @property
     def past_elsewhere(self) -> Past:
         """The updates of `past` that other hosts made: an owner must have them to be fetched from.
 
-        This host's own are in its replica already, so a fetch does not wait for them."""
+        This host's own are in its replica already, so a fetch does not wait for them.
+        """
         own = self.plane.replica.actor
         return Past({actor: seq for actor, seq in self.past.vector.items() if actor != own})
 
     def wrote(self, actor: int, seq: int) -> None:
         """Record the agent's latest local update."""
-        if self.last[0] not in (0, actor):
-            self.seen = self.past
-        self.last = (actor, seq)
+        if self.last_actor not in (0, actor):
+            self.seen = self.past  # keep the last update of the other replica
+        self.last_actor = actor
+        self._last_seq = seq
 
     def committed(self, index: int) -> None:
         """Record the agent's latest strong commit."""
@@ -236,8 +324,8 @@ class Progress:
 
     def saw(self, past: Past) -> None:
         """Add `past` to the updates that the agent has seen."""
-        mine = self.seen
-        vector = dict(mine.vector)
+        seen = self.seen
+        vector = dict(seen.vector)
         for actor, seq in past.vector.items():
             vector[actor] = max(seq, vector.get(actor, 0))
-        self.seen = Past(vector, max(mine.strong, past.strong), max(mine.stamp, past.stamp))
+        self.seen = Past(vector, max(seen.strong, past.strong), max(seen.stamp, past.stamp))

@@ -59,7 +59,7 @@ async def check_usage(progress: Progress, buffer: TurnBuffer) -> StateUsage:
 
 
 def _after(progress: Progress, buffer: TurnBuffer) -> StateUsage:
-    usage, core, prefix = progress.usage, progress.core, len(progress.keys.prefix)
+    usage, core, prefix = progress.usage, progress.keyspace, len(progress.keys.prefix)
     local, strong = usage.local, usage.strong
     read, name = progress.plane.replica.read, core.name
     for key, value in buffer.puts.items():
@@ -98,7 +98,7 @@ def _state_bytes(state: KeyState | None, key_bytes: int) -> int:
 
 async def _count_local(progress: Progress) -> int:
     """Count the bytes of the agent's keys in this host's replica."""
-    replica, name, prefix = progress.plane.replica, progress.core.name, progress.keys.prefix
+    replica, name, prefix = progress.plane.replica, progress.keyspace.name, progress.keys.prefix
     total, after = 0, ""
     while True:
         page = replica.keys_under(name, prefix, after, PAGE_KEYS)
@@ -113,8 +113,8 @@ async def _count_local(progress: Progress) -> int:
 
 def _is_hidden(progress: Progress, key: str) -> bool:
     """Return whether a weaker delete is the key's newest write. Only an owner can tell."""
-    state = progress.plane.replica.read(progress.core.name, key) if progress.is_home else None
-    return state is not None and not progress.core.view(key).exists
+    state = progress.plane.replica.read(progress.keyspace.name, key) if progress.is_home else None
+    return state is not None and not progress.keyspace.view(key).exists
 
 
 async def _count_strong(progress: Progress) -> int:
@@ -123,7 +123,7 @@ async def _count_strong(progress: Progress) -> int:
     Deleted values that an earlier activation could not free are freed now, and are not counted.
     """
     machine, prefix = progress.plane.group.machine, progress.keys.prefix
-    if not progress.plane.strong.has_any(progress.core.name):
+    if not progress.plane.strong.has_any(progress.keyspace.name):
         return 0
     total, start = 0, prefix
     while True:

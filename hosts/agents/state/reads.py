@@ -46,16 +46,26 @@ out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 class StateReads:
     """The reads of one activation. `until`: the deadline in monotonic seconds."""
 
-    __slots__ = ("_core", "_plane", "_progress", "_reads", "_resolver", "_strong_keys")
+    __slots__ = (
+        "_core",
+        "_fetched_keys",
+        "_plane",
+        "_progress",
+        "_reads",
+        "_resolver",
+        "_strong_keys",
+    )
 
     def __init__(self, progress: Progress, resolver: CommitResolver, reads: Reads) -> None:
         self._progress = progress
         self._resolver = resolver
         self._reads = reads
-        self._core = progress.core
+        self._core = progress.keyspace
         self._plane = progress.plane
         self._strong_keys: set[str] = set()
         """The keys for which an owner has shown no weak write."""
+        self._fetched_keys: set[str] = set()
+        """The keys that this host does not own, and has fetched from their owners."""
 
     @property
     def has_weak_writes(self) -> bool:
@@ -134,7 +144,8 @@ class StateReads:
             return strong_view(core.record(key))
         view = await self._elsewhere(key, until)
         if view.version is not None and view.version.actor != GROUP:
-            progress.has_late_writes |= progress.mark == NO_TURN
+            if progress.mark == NO_TURN:
+                progress.on_late_writes()
             self._strong_keys.discard(key)
         elif level == "latest" and len(self._strong_keys) < STRONG_KEYS_MAX:
             self._strong_keys.add(key)
@@ -178,8 +189,8 @@ class StateReads:
             session.saw({}, loss.log_index)  # each read has a new session, so each would fail
         past = self._progress.past
         session.saw(past.vector, max(past.strong, strong_index), past.stamp)
-        seen = await self._reads.after(key, session, until, first=self._progress.owner)
-        self._progress.owner = seen.host
+        seen = await self._reads.after(key, session, until, first=self._progress.preferred_owner)
+        self._progress.prefer_owner(seen.host)
         return seen
 
     async def _tell(self, session: Session, key: str, view: View, until: float) -> None:
@@ -199,11 +210,11 @@ class StateReads:
             self._core.refuse_orphaned(key)
             if (
                 not progress.is_home
-                and key not in progress.brought
+                and key not in self._fetched_keys
                 and not progress.holder.degraded
             ):
                 await progress.fetch_current(key, until)
-                progress.brought.add(key)
+                self._fetched_keys.add(key)
         except Unavailable as error:
             out_of_reach[error] = progress.holder.name
             raise
@@ -330,10 +341,10 @@ class StateListing:
     ) -> list[str]:
         is_only_strong = is_strong and not self._reads.has_weak_writes
         if self._progress.is_home or self._progress.holder.degraded or is_only_strong:
-            self._progress.core.refuse_orphaned(prefix)
+            self._progress.keyspace.refuse_orphaned(prefix)
             return self._listing.here(prefix, after, limit)
         progress = self._progress
-        owners = progress.core.homes(progress.keys.turns)
+        owners = progress.keyspace.homes(progress.keys.turns)
         if not progress.plane.nearest(owners):
             raise StaleReplica(
                 f"cannot list the keys of agent {progress.keys.agent!r}: none of the hosts that "
@@ -356,7 +367,7 @@ class StateListing:
         alive |= {key: value is not None for key, value in rows.items()}
         for key, draft in buffer.drafts.items():
             if draft.delta is not None:
-                stored = self._progress.plane.replica.read(self._progress.core.name, key)
+                stored = self._progress.plane.replica.read(self._progress.keyspace.name, key)
                 alive[key] = not draft.draw(stored).is_empty()
             else:
                 alive[key] = draft.ops[-1][0] not in ("reset", "clear")

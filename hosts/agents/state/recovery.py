@@ -77,21 +77,7 @@ class Recovery:
         found = find_own(progress.plane, progress.turn_key())
         if found is None:
             found = MarkerScan() if first else find_last(progress.plane, progress.keys.scope)
-        self._go_on_from(progress, found)
-
-    def _go_on_from(self, progress: Progress, found: MarkerScan) -> None:
-        mark, actor, seq, keys = found
-        progress.mark = progress.found = mark
-        progress.usage.local = mark.used_bytes
-        if progress.is_home:
-            progress.former = [key for key in keys if key != progress.turn_key()]
-        if not actor:
-            return
-        progress.wrote(actor, seq)
-        if actor == progress.plane.replica.actor:
-            for one in progress.read_redo():
-                if one.mark.place <= mark.place:
-                    progress.redo_seqs[one.mark.place] = seq
+        progress.continue_from(found)
 
     async def recover(self, progress: Progress, until: float) -> None:
         """Collect all members' updates here, or on the owners. Raises `NotCommitted`."""
@@ -103,7 +89,7 @@ class Recovery:
         self.find(progress)
         if gathered.missing:
             self._counts["incomplete"] += 1
-            self._report(progress, progress.last[0], progress.mark, 0, gathered.missing)
+            self._report(progress, progress.last_actor, progress.mark, 0, gathered.missing)
 
     async def gather(self, scope: str, until: float) -> RecoveryResult:
         """Merge the reachable members' updates of a scope that this host lacks."""
@@ -146,7 +132,7 @@ class Recovery:
 
     async def _recover_elsewhere(self, progress: Progress, until: float) -> None:
         """Make all reachable owners gather updates, and continue from their latest marker."""
-        plane, core, keys = progress.plane, progress.core, progress.keys
+        plane, core, keys = progress.plane, progress.keyspace, progress.keys
         owners = plane.nearest(core.homes(keys.turns))
         answers = await asyncio.gather(
             *(self._ask_to_gather(owner, keys.scope, until) for owner in owners),
@@ -169,8 +155,8 @@ class Recovery:
                 f"agent {keys.agent!r}: none of the owners of its state "
                 f"({', '.join(core.homes(keys.turns))}) answered"
             )
-        progress.owner = max(places, key=places.__getitem__)
-        self._go_on_from(progress, best)
+        progress.prefer_owner(max(places, key=places.__getitem__))
+        progress.continue_from(best)
 
     async def _ask_to_gather(self, owner: str, scope: str, until: float) -> MarkerScan:
         plane = self._shared.request_handler.plane
@@ -246,15 +232,16 @@ class Recovery:
     def _on_late(self, peer: str, scopes: list[Any], reply: Reply) -> None:
         for scope in scopes:
             if progress := self._shared.open_here.get(str(scope)):
-                progress.has_late_writes = True
+                progress.on_late_writes()
         reply(None)
 
     def _late(self, progress: Progress, entry: RegisterEntry) -> None:
-        mark, found = turn_mark(entry.value), progress.found
-        if mark.epoch >= progress.holder.epoch or mark.place <= found.place:
+        mark = turn_mark(entry.value)
+        initial = progress.initial_mark
+        if mark.epoch >= progress.holder.epoch or mark.place <= initial.place:
             return
         self._counts["late"] += 1
-        late = mark.number - min(found.number, mark.number - 1)
+        late = mark.number - min(initial.number, mark.number - 1)
         self._report(progress, entry.actor, mark, late, ())
 
     def _report(
@@ -271,7 +258,7 @@ class Recovery:
             progress.plane.replica.actors.get(actor, ""),
             mark.epoch,
             progress.holder.epoch,
-            progress.found.number,
+            progress.initial_mark.number,
             late,
             missing,
             self._context.group.clock.wall(),

@@ -51,7 +51,7 @@ async def plan_redo(
     plane, keys = progress.plane, progress.keys
     entry = as_redo(local, plane.host_id, keys.prefix)
     if plane.group.machine.command_version >= REDO_FLOORS_VERSION:
-        floor = progress.core.floor
+        floor = progress.keyspace.floor
         floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
         entry = entry._replace(floors=floors)
     if len(encode_redo([entry])) > REDO_BYTES_MAX:
@@ -85,7 +85,7 @@ def _plan(progress: Progress, entry: Redo) -> RedoPlan | None:
         # Each commit removes one record, which keeps it small and the numbers consecutive.
         writes = [(key_of(last - 1), data), (key_of(last), None)]
         return RedoPlan(writes, entries, ClosedRedo(sizes[:-1], seq))
-    sizes = (*sizes, len(encode_redo(progress.redo)))
+    sizes = (*sizes, len(encode_redo(progress.open_redo)))
     if not _may_close(progress) or sum(sizes) > REDO_CLOSED_BYTES_MAX:
         return None
     closed = ClosedRedo(sizes, progress.last_own_seq)
@@ -95,6 +95,6 @@ def _plan(progress: Progress, entry: Redo) -> RedoPlan | None:
 def _may_close(progress: Progress) -> bool:
     """Return whether waiting is futile, and every member can read further records."""
     plane = progress.plane
-    owners = progress.core.homes(progress.keys.turns)
+    owners = progress.keyspace.homes(progress.keys.turns)
     is_reachable = any(host != plane.host_id and plane.context.is_up(host) for host in owners)
     return not is_reachable and plane.group.time.has_begun

@@ -75,7 +75,8 @@ class AgentStates:
         else:
             await self.recovery.recover(progress, until)
         if not holder.degraded:
-            progress.unknown = self._doubtful.pop(keys.scope, 0) == holder.epoch
+            if self._doubtful.pop(keys.scope, 0) == holder.epoch:
+                progress.on_outcome_unknown()
             await resolver.settle(until)
         shared.open_here[keys.scope] = progress
         # A turn builds on the keys that earlier turns have fetched from the owners.
@@ -99,7 +100,7 @@ class AgentStates:
             return
         self._left[scope] = progress.holder.epoch
         self._left.move_to_end(scope)
-        if progress.unknown:
+        if progress.is_outcome_unknown:
             self._doubtful[scope] = progress.holder.epoch
         for kept in (self._left, self._doubtful):
             while len(kept) > LEFT_AGENTS_MAX:

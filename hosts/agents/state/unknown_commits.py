@@ -39,11 +39,11 @@ class CommitResolver:
         """
         progress = self._progress
         async with self._one:
-            if progress.unknown:
+            if progress.is_outcome_unknown:
                 await self._rebind(until)
-                progress.unknown = False
+                progress.on_rebound()
             await self.redo(until)
-            progress.redo_due = False
+            progress.on_redone()
 
     async def _rebind(self, until: float) -> None:
         progress, plane = self._progress, self._progress.plane
@@ -83,7 +83,7 @@ class CommitResolver:
 
     async def _do(self, one: Redo, until: float) -> None:
         progress, plane = self._progress, self._progress.plane
-        part = apply.from_redo(progress.core, one, progress.keys.prefix)
+        part = apply.from_redo(progress.keyspace, one, progress.keys.prefix)
         if not progress.is_home:
             for key in (*(put.key for put in part.puts), *(d.key for d in part.deltas)):
                 await progress.fetch_current(key, until)
@@ -101,4 +101,4 @@ class CommitResolver:
         update = progress.apply(part, None)
         deleted_values.on_applied(progress, part.puts)
         self.redone += 1
-        progress.redo_seqs[one.mark.place] = update.seq
+        progress.on_redo_applied(one.mark, update.seq)

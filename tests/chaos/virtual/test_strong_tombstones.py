@@ -174,7 +174,7 @@ async def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collectio
             await agent.put("k", "deleted", consistency="strong")
             if not agent.progress.is_home:
                 break
-        owners = agent.progress.core.homes(agent.progress.keys.turns)
+        owners = agent.progress.keyspace.homes(agent.progress.keys.turns)
         lagging = next(owner for owner in owners[1:] if owner != leader)
         await asyncio.sleep(2)
         cluster.hosts[lagging].driver._apply = lambda: None
@@ -184,7 +184,7 @@ async def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collectio
         await asyncio.sleep(COLLECTED_S)
         agent.state.close()
         agent = await place.open(agent.holder.record)
-        agent.progress.owner, session = lagging, place.host.session()
+        agent.progress.preferred_owner, session = lagging, place.host.session()
         assert await agent.state.get("k", session=session) is None
         assert session.past.strong >= deleted_at
         del cluster.hosts[lagging].driver._apply

@@ -232,7 +232,7 @@ async def test_the_redo_record_stays_small(harness: StateCluster) -> None:
     agent = await harness.agent()
     for number in range(1, 60):
         await both(agent, number)
-        assert len(agent.progress.redo) <= 16
+        assert len(agent.progress.open_redo) <= 16
     assert await agent.state.pn_counter("c").value() == 590
 
 
@@ -241,7 +241,7 @@ async def test_a_clock_that_is_ahead_makes_no_old_turn_the_last_one(harness: Sta
     agent = await a.open(await a.take((await harness.agent("a")).holder.record))
     await both(agent, 1)
     await agent.put("e", "newer than what can be done again")
-    core, keys, epoch = agent.progress.core, agent.progress.keys, agent.holder.epoch
+    core, keys, epoch = agent.progress.keyspace, agent.progress.keys, agent.holder.epoch
     late = TurnMark(epoch - 1, 99).encode()
     ahead = b.plane.replica.hlc.now(0) + (500 << 16)
     b.plane.replica.put(core.name, keys.turn(epoch - 1), late, floor=ahead)

@@ -25,7 +25,7 @@ async def agent_on(hosts, **options):
 
 
 def stored(agent, key):
-    return agent.progress.core.record(agent.progress.keys.full(key)).value
+    return agent.progress.keyspace.record(agent.progress.keys.full(key)).value
 
 
 async def delete(agent, *keys, **options):

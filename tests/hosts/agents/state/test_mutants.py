@@ -76,7 +76,7 @@ def test_the_barrier_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_doubt_is_forgotten(harness: StateCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def forget(self: Any, until: float) -> None:
-        self._progress.unknown = False
+        self._progress.is_outcome_unknown = False
 
     async def scenario() -> None:
         agent = await harness.agent()

@@ -20,7 +20,7 @@ def total(state, event):
 class Keeper(quorate.Agent):
     async def owners(self):
         progress = self.state._progress
-        return progress.core.homes(progress.keys.turns)
+        return progress.keyspace.homes(progress.keys.turns)
 
     async def fill(self):
         for name in ("read", "rebuild", "version"):
@@ -138,7 +138,7 @@ def test_an_owner_that_missed_earlier_turns_is_not_believed(stale):
 
 def test_a_fetch_from_a_stale_owner_is_caught(monkeypatch):
     async def from_first_owner(self, key, until):
-        await self.fetch(self.core, key, until, first=self.core.homes(key)[0])
+        await self.fetch(self.keyspace, key, until, first=self.keyspace.homes(key)[0])
 
     monkeypatch.setattr(Progress, "fetch_current", from_first_owner)
     assert run_scenario(with_a_stale_owner(0))["read"] == [3]

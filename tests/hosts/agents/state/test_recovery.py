@@ -89,7 +89,7 @@ async def test_a_host_that_owns_no_key_of_an_agent_runs_it_all_the_same() -> Non
             await agent.state.delete("x")
             assert await agent.state.keys() == ["c", "e", "list", "s", "tags", "y"]
         assert await agent.state.keys() == ["c", "e", "list", "s", "tags", "y"]
-        home = agent.progress.core.homes(agent.progress.keys.turns)[0]
+        home = agent.progress.keyspace.homes(agent.progress.keys.turns)[0]
         there = await places[home].open(await places[home].take(agent.holder.record))
         assert there.progress.is_home and await shown(there) == after(1, 2)
         assert await there.state.get("y") == 2

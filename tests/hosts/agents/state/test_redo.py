@@ -23,8 +23,8 @@ async def last_owner(cluster: VirtualCluster) -> tuple[Agent, list[str]]:
     """Return an agent on an owner of its state, and the other owners, which were killed."""
     first = Place(cluster.hosts["a"])
     agent = await first.open(await first.start("agent"))
-    await until(first, lambda: len(agent.progress.core.homes(agent.progress.keys.turns)) == 3)
-    here, *others = agent.progress.core.homes(agent.progress.keys.turns)
+    await until(first, lambda: len(agent.progress.keyspace.homes(agent.progress.keys.turns)) == 3)
+    here, *others = agent.progress.keyspace.homes(agent.progress.keys.turns)
     place = Place(cluster.hosts[here])
     agent = await place.open(await place.take(agent.holder.record))
     for host in others:
@@ -34,7 +34,7 @@ async def last_owner(cluster: VirtualCluster) -> tuple[Agent, list[str]]:
 
 
 def records(agent: Agent) -> int:
-    core, keys = agent.progress.core, agent.progress.keys
+    core, keys = agent.progress.keyspace, agent.progress.keys
     return sum(core.record(keys.redo_record(n)).value is not None for n in range(10))
 
 
@@ -63,7 +63,7 @@ def test_turns_go_on_and_survive_the_loss_of_the_last_owner() -> None:
 
 def test_injected_bug_closed_records_are_not_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
     real = Progress.read_redo
-    monkeypatch.setattr(Progress, "read_redo", lambda self: real(self) and self.redo)
+    monkeypatch.setattr(Progress, "read_redo", lambda self: real(self) and self.open_redo)
     with pytest.raises(AssertionError, match="turns were lost"):
         run_scenario(survives_the_last_owner())
 
