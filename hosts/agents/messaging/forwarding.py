@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class ForwardingEntry:
-    """The forwarding entry of one agent."""
+    """The forwarding entry of entry agent."""
 
     host: str
     epoch: int
@@ -24,21 +24,12 @@ class ForwardingEntry:
     """Sending host -> the number of its last forwarded message."""
 
 
-class ForwardingTable:
-    """The forwarding entries of one host."""
-
-    def __init__(self) -> None:
-        self._by_name: dict[str, ForwardingEntry] = {}
-
-    def __bool__(self) -> bool:
-        return bool(self._by_name)
-
-    def __len__(self) -> int:
-        return len(self._by_name)
+class ForwardingTable(dict[str, ForwardingEntry]):
+    """The forwarding entries of entry host, by the name of the agent."""
 
     def put(self, name: str, host: str, epoch: int, former_epoch: int, until: float) -> None:
         """Record that the agent moved to `host` under this epoch."""
-        self._by_name[name] = ForwardingEntry(host, epoch, former_epoch, until)
+        self[name] = ForwardingEntry(host, epoch, former_epoch, until)
 
     def of_message(self, name: str, epoch: int, present_epoch: int) -> ForwardingEntry | None:
         """Return the entry for a message that was sent under `epoch`.
@@ -47,28 +38,28 @@ class ForwardingTable:
         is that of its binding as known here, or 0 if it is dead. Nor is a message for an even
         earlier epoch forwarded.
         """
-        found = self._by_name.get(name)
-        if found is None or epoch > found.epoch or not 0 < present_epoch <= found.epoch:
+        entry = self.get(name)
+        if entry is None or epoch > entry.epoch or not 0 < present_epoch <= entry.epoch:
             return None
-        return None if 0 < epoch < found.former_epoch else found
+        return None if 0 < epoch < entry.former_epoch else entry
 
     def of_flush(self, name: str, epoch: int) -> ForwardingEntry | None:
         """Return the entry for a flush that was routed to `epoch` (0 if from its sender)."""
-        found = self._by_name.get(name)
-        return found if found is not None and found.epoch > epoch else None
+        entry = self.get(name)
+        return entry if entry is not None and entry.epoch > epoch else None
 
     def come_home(self, name: str) -> dict[str, int]:
         """For an agent that has returned, take the senders whose messages may still be in flight.
 
         Returns each sending host with the number of its last forwarded message.
         """
-        found = self._by_name.get(name)
-        if found is None:
+        entry = self.get(name)
+        if entry is None:
             return {}
-        origins, found.origins = found.origins, {}
+        origins, entry.origins = entry.origins, {}
         return origins
 
     def sweep(self, now: float) -> None:
         """Delete expired entries."""
-        for name in [name for name, one in self._by_name.items() if one.until < now]:
-            del self._by_name[name]
+        for name in [name for name, entry in self.items() if entry.until < now]:
+            del self[name]

@@ -25,7 +25,7 @@ from quorate.core.errors import (
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
-from quorate.hosts.agents.messaging.forwarding import ForwardingTable
+from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
 from quorate.hosts.agents.messaging.outbox import unpacked
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.envelope import MessageEnvelope, unpack_message
@@ -34,6 +34,7 @@ from quorate.hosts.model.names import home_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
@@ -108,14 +109,15 @@ class Inbox:
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a batch of envelopes. Raises `ProtocolError` if it is malformed."""
         self._outbox.expect_link(peer)
-        batch, data = message.get("b"), message.get("z")
+        batch = message.get("b")
+        compressed = message.get("z")
         try:
-            if type(data) is bytes:
-                batch = unpacked(data)
+            if type(compressed) is bytes:
+                batch = unpacked(compressed)
             if type(batch) is not list:
                 raise ValueError("a malformed batch for agents")
-            for parts in cast("list[Any]", batch):
-                self._on_envelope(peer, wire.check(parts))
+            for envelope in cast("list[Any]", batch):
+                self._on_envelope(peer, wire.check(envelope))
         except ValueError as error:
             if isinstance(error, QuorateError) and not isinstance(error, Malformed):
                 raise
@@ -161,66 +163,90 @@ class Inbox:
             raise ValueError("a forwarded envelope is not an ask or a tell")
         self._take(origin, envelope, hops)
 
-    # --- messages ---------------------------------------------------------------------------------
+    # --- accepting messages -----------------------------------------------------------------------
 
     def _take(self, origin: str, envelope: MessageEnvelope, hops: int) -> None:
-        """Handle a message that `origin` sent, and that has been forwarded `hops` times."""
-        target, epoch = envelope.target, envelope.epoch
-        activation = self._live.get(target)
-        if self._given_back and (origin, target) in self._given_back:
-            self._give_back(
-                origin, envelope, Moved("an earlier message from this sender was returned")
-            )
-            return
-        if activation is None and self.forwards and not hops:
-            record = self._directory.lookup(target)
-            present = 0 if record is None else record.epoch
-            forward = self.forwards.of_message(target, epoch, present)
-            if forward is not None:
-                envelope = envelope._replace(epoch=forward.epoch)
-                forward.origins[origin] = envelope.id
-                self._forward(origin, envelope, hops, forward.host)
-                return
-        if (
+        """Accept, forward or return a message from `origin` that was forwarded `hops` times."""
+        if self._given_back and (origin, envelope.target) in self._given_back:
+            error = Moved("an earlier message from this sender was returned")
+            self._give_back(origin, envelope, error)
+        elif self.forwards and not hops and (forward := self._forward_for(envelope)):
+            forward.origins[origin] = envelope.id
+            self._forward(origin, envelope._replace(epoch=forward.epoch), hops, forward.host)
+        elif (
             envelope.sender_name
             and self._is_over(envelope.sender_name, envelope.sender_epoch)
-            and not self._is_in_minority(target)
+            and not self._is_in_minority(envelope.target)
         ):
-            self._counts["fenced"] += 1
             self._refuse_sender(origin, envelope)
-            return
-        try:
-            if activation is None:
-                activation = self._activation_for(target, epoch)
-            elif not activation.holds and not activation.collects:
-                raise Fenced(f"host {self._host_id!r} cannot be sure that it runs {target!r}")
-            elif epoch > activation.epoch and not activation.degraded:
-                raise Moved(f"agent {target!r} is now bound to another host")
-            if 0 < epoch < activation.epoch and not activation.degraded:
-                raise Moved(f"agent {target!r} was placed again after the message was sent")
-            if self.forwards:
-                # Forwarded messages would arrive after this one.
-                for other, last in self.forwards.come_home(target).items():
-                    self._gave_back(other, target, last)
-                if (origin, target) in self._given_back:
-                    raise Moved("an earlier message from this sender is still in flight")
-            # Numbers increase only within one process of the sender, so each is tracked apart.
-            sent_by = (origin, envelope.id >> wire.RUN_SHIFT)
-            if envelope.id <= activation.heard.get(sent_by, 0):
-                raise NotCommitted(
-                    f"agent {target!r} has already received later messages from host {origin!r}"
-                )
-            activation.heard[sent_by] = envelope.id
-            message, outbox = self._message(origin, envelope, hops), self._outbox
-            if outbox.congested and (congestion := outbox.congested.get(origin)):
-                deadline = deadline_of(message)
-                if refusal := congestion.admit(message.method, 0, deadline, self._clock()):
-                    outbox.fail_urgently(origin, message.id, refusal)  # the reply would be late
-                    return
-            activation.accept(message)
-            self._counts["taken"] += 1
-        except QuorateError as error:
-            self._give_back(origin, envelope, error)
+        else:
+            try:
+                self._accept(self._receiver_of(envelope), origin, envelope, hops)
+            except QuorateError as error:
+                self._give_back(origin, envelope, error)
+
+    def _forward_for(self, envelope: MessageEnvelope) -> ForwardingEntry | None:
+        """Return where a message must go if its agent has recently moved away from this host."""
+        if envelope.target in self._live:
+            return None
+        record = self._directory.lookup(envelope.target)
+        present_epoch = 0 if record is None else record.epoch
+        return self.forwards.of_message(envelope.target, envelope.epoch, present_epoch)
+
+    def _receiver_of(self, envelope: MessageEnvelope) -> Activation:
+        """Return the activation for which a message is meant, and create it if necessary.
+
+        Raises `Fenced`, `Moved`, or another error of `Activations.activation_for`.
+        """
+        target = envelope.target
+        activation = self._live.get(target)
+        if activation is None:
+            activation = self._activation_for(target, envelope.epoch)
+        elif not activation.holds and not activation.collects:
+            raise Fenced(f"host {self._host_id!r} cannot be sure that it runs {target!r}")
+        elif envelope.epoch > activation.epoch and not activation.degraded:
+            raise Moved(f"agent {target!r} is now bound to another host")
+        if 0 < envelope.epoch < activation.epoch and not activation.degraded:
+            raise Moved(f"agent {target!r} was placed again after the message was sent")
+        return activation
+
+    def _accept(
+        self, activation: Activation, origin: str, envelope: MessageEnvelope, hops: int
+    ) -> None:
+        """Put a message into the mailbox, unless it is out of order or its reply would be late."""
+        # The message has not missed an activation. Its sender may have named no epoch.
+        assert envelope.epoch == activation.epoch or envelope.epoch <= 0 or activation.degraded
+        if self.forwards:
+            self._check_none_in_flight(origin, envelope.target)
+        # It does not overtake a message that was returned.
+        assert not self._given_back or (origin, envelope.target) not in self._given_back
+        # Numbers increase only within one process of the sender, so each is tracked apart.
+        process = (origin, envelope.id >> wire.RUN_SHIFT)
+        if envelope.id <= activation.heard.get(process, 0):
+            raise NotCommitted(
+                f"agent {envelope.target!r} has already received later messages from host "
+                f"{origin!r}"
+            )
+        activation.heard[process] = envelope.id
+        message = self._message(origin, envelope, hops)
+        congested = self._outbox.congested
+        if congested and (link := congested.get(origin)):
+            refusal = link.admit(message.method, 0, deadline_of(message), self._clock())
+            if refusal:
+                self._outbox.fail_urgently(origin, message.id, refusal)
+                return
+        activation.accept(message)
+        self._counts["taken"] += 1
+
+    def _check_none_in_flight(self, origin: str, target: str) -> None:
+        """Raise `Moved` if the agent is back, and messages from `origin` were forwarded meanwhile.
+
+        Those would arrive after a message that is accepted now. The same holds for other senders.
+        """
+        for sending_host, last_id in self.forwards.come_home(target).items():
+            self._note_given_back(sending_host, target, last_id)
+        if (origin, target) in self._given_back:
+            raise Moved("an earlier message from this sender is still in flight")
 
     def _is_over(self, name: str, epoch: int) -> bool:
         """Return whether the sender's activation with this epoch is known to have ended."""
@@ -233,6 +259,7 @@ class Inbox:
         return record is not None and self._stand_in(record) is not None
 
     def _message(self, origin: str, envelope: MessageEnvelope, hops: int) -> Message:
+        """Build the message of an envelope. Its deadline counts from now."""
         peer = self._peers.get(origin)
         if peer is None:
             peer = self._peers[origin] = Peer(self, origin)
@@ -249,13 +276,16 @@ class Inbox:
         message.origin = peer
         return message
 
+    # --- returning messages -----------------------------------------------------------------------
+
     def _refuse_sender(self, origin: str, envelope: MessageEnvelope) -> None:
         """Reject a message from an activation that has ended.
 
         A tell is returned, because its host knows whether the sender merely moved.
         """
+        self._counts["fenced"] += 1
         if envelope.kind == wire.TELL:
-            self._gave_back(origin, envelope.target, envelope.id)
+            self._note_given_back(origin, envelope.target, envelope.id)
             self._return(origin, "", wire.SENDER_IS_OVER, envelope)
             return
         text = (
@@ -270,15 +300,14 @@ class Inbox:
         A message to a dead agent is returned too, because its proxy may start a new one.
         """
         self._counts["returned"] += 1
-        elsewhere = (
-            isinstance(error, Moved | Fenced | AgentNotFound) and home_of(envelope.target) is None
-        )
+        can_move = home_of(envelope.target) is None
+        elsewhere = can_move and isinstance(error, Moved | Fenced | AgentNotFound)
         record = self._directory.lookup(envelope.target) if elsewhere else None
         host, epoch = ("", 0) if record is None else (record.host, record.epoch)
         if isinstance(error, Moved) and error.epoch == wire.MAILBOX_IS_FULL:
             epoch = error.epoch
         if elsewhere:
-            self._gave_back(origin, envelope.target, envelope.id)
+            self._note_given_back(origin, envelope.target, envelope.id)
         if envelope.kind == wire.TELL and elsewhere:
             self._return(origin, host, epoch, envelope)
         elif envelope.kind == wire.TELL:
@@ -288,21 +317,49 @@ class Inbox:
         else:
             self._outbox.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
 
-    def _gave_back(self, origin: str, target: str, id_: int) -> None:
+    def _note_given_back(self, origin: str, target: str, id_: int) -> None:
+        """Return the later messages of this sender too: see `_given_back`."""
         last = self._given_back.get((origin, target), 0)
-        same_run = last >> wire.RUN_SHIFT == id_ >> wire.RUN_SHIFT
-        self._given_back[origin, target] = max(last, id_) if same_run else id_
+        same_process = last >> wire.RUN_SHIFT == id_ >> wire.RUN_SHIFT
+        self._given_back[origin, target] = max(last, id_) if same_process else id_
 
     def _return(self, origin: str, host: str, epoch: int, envelope: MessageEnvelope) -> None:
         """Return a tell to its sender, or record a dead letter if the sender is unreachable."""
-        lost = (
+        assert envelope.kind == wire.TELL  # the sender of an ask still has it
+        assert (origin, envelope.target) in self._given_back  # so later ones are returned too
+        why = (
             f"the message was not accepted here, and its sender, host {origin!r}, cannot be reached"
         )
         self._outbox.add(
             origin,
             [wire.RETURNED, host, epoch, list(envelope)],
-            lambda: self._on_dead(envelope.target, self._message(origin, envelope, 0), lost),
+            lambda: self._on_dead(envelope.target, self._message(origin, envelope, 0), why),
         )
+
+    def send_back(self, name: str, message: Message) -> None:
+        """Reroute a message that did not start here, or return it to its sending host."""
+        origin = message.origin
+        if message.ended:
+            return
+        self._restore_time(message)
+        if origin is not None:
+            left = Moved(f"agent {name!r} left host {self._host_id!r}")
+            self._give_back(origin.host, self._envelope(name, 0, message), left)
+        else:
+            self._calls.router.came_back(name, message)
+
+    def _restore_time(self, message: Message) -> None:
+        """Give a tell back the time that it spent in a mailbox, to find its agent again."""
+        if message.kind == "tell":
+            message.deadline += self._clock() - message.came_at
+
+    def _envelope(self, name: str, epoch: int, message: Message) -> MessageEnvelope:
+        """Rebuild the envelope of a message that came from another host."""
+        assert message.sender is not None
+        assert not message.ended  # only an unhandled message is returned or forwarded
+        return unpack_message(wire.of_message(message, message.sender, name, epoch, self._clock()))
+
+    # --- replies ----------------------------------------------------------------------------------
 
     def answer(self, host: str, id_: int, ok: bool, value: object, degraded: bool) -> None:
         """Send the outcome of an ask to the host that asked."""
@@ -328,37 +385,15 @@ class Inbox:
         else:
             self._outbox.add(host, [wire.ERROR, id_, wire.error_parts(value)])
 
-    def send_back(self, name: str, message: Message) -> None:
-        """Reroute a message that did not start here, or return it to its sending host."""
-        origin = message.origin
-        if message.ended:
-            return
-        self._restore_time(message)
-        if origin is not None:
-            left = Moved(f"agent {name!r} left host {self._host_id!r}")
-            self._give_back(origin.host, self._envelope(name, 0, message), left)
-        else:
-            self._calls.router.came_back(name, message)
-
-    def _restore_time(self, message: Message) -> None:
-        """Give a tell back the time that it spent in a mailbox, to find its agent again."""
-        if message.kind == "tell":
-            message.deadline += self._clock() - message.came_at
-
-    def _envelope(self, name: str, epoch: int, message: Message) -> MessageEnvelope:
-        """Rebuild the envelope of a message that came from another host."""
-        assert message.sender is not None
-        return unpack_message(wire.of_message(message, message.sender, name, epoch, self._clock()))
-
     # --- forwarding -------------------------------------------------------------------------------
 
     def hand_on(self, former: AgentRecord, record: AgentRecord, messages: list[Message]) -> None:
         """Forward these messages, and any later ones, in order to the agent's new host."""
-        name, host, epoch = record.name, record.host, record.epoch
-        self.forwards.put(name, host, epoch, former.epoch, self._clock() + FORWARD_S)
+        until = self._clock() + FORWARD_S
+        self.forwards.put(record.name, record.host, record.epoch, former.epoch, until)
         for message in messages:
-            self._hand_on(name, host, epoch, message)
-        self.answer_flushes(name)
+            self._hand_on(record.name, record.host, record.epoch, message)
+        self.answer_flushes(record.name)
 
     def _hand_on(self, name: str, host: str, epoch: int, message: Message) -> None:
         """Forward a message that the moved agent had not started."""
@@ -376,21 +411,8 @@ class Inbox:
         else:
             self._calls.router.send_to(name, host, epoch, message)
 
-    def answer_flushes(self, name: str) -> None:
-        """Answer the flushes that waited for an agent's move to end."""
-        for parts in self._flushes.pop(name, ()):
-            self._on_flush(parts)
-
-    def _on_lease(self, state: str) -> None:
-        """Retry waiting flushes once the lease is held or lost, after the agents were notified."""
-        if self._flushes and state != "doubtful":
-            self._call_soon(self._check_flushes)
-
-    def _check_flushes(self) -> None:
-        for name in list(self._flushes):
-            self.answer_flushes(name)
-
     def _forward(self, origin: str, envelope: MessageEnvelope, hops: int, host: str) -> None:
+        """Send a message on to the agent's new host, or return it if that is not possible."""
         if hops >= wire.HOPS_MAX:
             self._give_back(origin, envelope, Moved(f"agent {envelope.target!r} moved too often"))
             return
@@ -407,23 +429,42 @@ class Inbox:
         if envelope.kind == wire.ASK:
             self._outbox.add(origin, [wire.AT, envelope.id, host])
 
-    def _on_flush(self, parts: wire.Envelope) -> None:
+    # --- flushes ----------------------------------------------------------------------------------
+
+    def answer_flushes(self, name: str) -> None:
+        """Answer the flushes that waited for an agent's move to end."""
+        for flush in self._flushes.pop(name, ()):
+            self._on_flush(flush)
+
+    def _on_lease(self, state: str) -> None:
+        """Retry waiting flushes once the lease is held or lost, after the agents were notified."""
+        if self._flushes and state != "doubtful":
+            self._call_soon(self._check_flushes)
+
+    def _check_flushes(self) -> None:
+        for name in list(self._flushes):
+            self.answer_flushes(name)
+
+    def _on_flush(self, flush: wire.Envelope) -> None:
         """Answer a flush, once all earlier messages were accepted, returned or forwarded."""
-        _, token, target, origin, hops, epoch = parts
+        _, token, target, origin, hops, epoch = flush
         local = self._live.get(target)
         if local is not None and local.alive and (not local.holds or self._is_moving(target)):
-            self._flushes.setdefault(target, []).append(parts)  # its mailbox may still be returned
+            self._flushes.setdefault(target, []).append(flush)  # its mailbox may still be returned
             return
         forward = self.forwards.of_flush(target, epoch)
         if forward is None or hops >= wire.HOPS_MAX:
-            self._flushed(origin, token, hops, True)
+            self._flushed(origin, token, hops, is_last=True)
             return
-        on = [wire.FLUSH, token, target, origin, hops + 1, forward.epoch]
-        self._outbox.add(forward.host, on, lambda: self._flushed(origin, token, hops + 1, True))
-        self._flushed(origin, token, hops, False)
+        onward = [wire.FLUSH, token, target, origin, hops + 1, forward.epoch]
+        self._outbox.add(
+            forward.host, onward, lambda: self._flushed(origin, token, hops + 1, is_last=True)
+        )
+        self._flushed(origin, token, hops, is_last=False)
 
-    def _flushed(self, origin: str, token: int, hops: int, last: bool) -> None:
-        self._outbox.add(origin, [wire.FLUSHED, token, hops, last])
+    def _flushed(self, origin: str, token: int, hops: int, *, is_last: bool) -> None:
+        """Answer a flush. `is_last` tells its sender that no further host will answer."""
+        self._outbox.add(origin, [wire.FLUSHED, token, hops, is_last])
 
     def _on_open(self, target: str, origin: str, hops: int, epoch: int, upto: int) -> None:
         """Accept a sender's messages again, once it has received all the returned ones."""
@@ -435,6 +476,8 @@ class Inbox:
             self._outbox.add(
                 forward.host, [wire.OPEN, target, origin, hops + 1, forward.epoch, upto]
             )
+
+    # --- maintenance ------------------------------------------------------------------------------
 
     def sweep(self) -> None:
         """Discard old forwarding information."""
