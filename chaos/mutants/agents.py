@@ -28,8 +28,8 @@ from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import HostRow
 from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.calls import Calls
+from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher, Unsent
 from quorate.hosts.agents.messaging.inbox import Inbox
-from quorate.hosts.agents.messaging.outbox import Outbox, Unsent
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.send_order import HeldMessages
 from quorate.hosts.agents.migration.source import MigrationSource
@@ -205,7 +205,7 @@ def _nothing() -> None:
     return None
 
 
-class DuplicatingOutbox(Outbox):
+class DuplicatingBatcher(EnvelopeBatcher):
     """Sometimes sends an agent message twice."""
 
     def add(self, peer: str, envelope: wire.Envelope, unsent: Unsent = _nothing) -> None:
@@ -214,7 +214,7 @@ class DuplicatingOutbox(Outbox):
             super().add(peer, list(envelope), unsent)
 
 
-class ReorderingOutbox(Outbox):
+class ReorderingBatcher(EnvelopeBatcher):
     """Sometimes delays an agent message so that later ones overtake it."""
 
     def __init__(self, world: AgentContext, speaks: Callable[[str], int]) -> None:
@@ -394,7 +394,7 @@ MUTANTS = (
     ),
     live_only(
         "agent-messages-heard-twice",
-        (components, "Outbox", DuplicatingOutbox),
+        (components, "EnvelopeBatcher", DuplicatingBatcher),
         (components, "Inbox", NonDeduplicatingInbox),
         bug="messages are sometimes sent twice, and are not deduplicated",
         workload="queue",
@@ -402,7 +402,7 @@ MUTANTS = (
     ),
     live_only(
         "agent-order-not-kept",
-        (components, "Outbox", ReorderingOutbox),
+        (components, "EnvelopeBatcher", ReorderingBatcher),
         (components, "Inbox", NonDeduplicatingInbox),
         bug="a message is sometimes overtaken by later ones, and is still accepted",
         workload="queue",

@@ -29,8 +29,8 @@ from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.deadlocks import DeadlockDetector
+from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.messaging.inbox import Inbox
-from quorate.hosts.agents.messaging.outbox import Outbox
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.streams import Streams
 from quorate.hosts.agents.migration.drain import Drain
@@ -146,7 +146,9 @@ class AgentComponents:
             on_corrupt=lambda activation, error: self.health_monitor.on_error(activation, error),
             on_rebound=self._on_rebound,
             on_asked=lambda activation, message: self.deadlines.agree(activation, message),
-            take_stored_tell=lambda *args: self.durable_messages.take_earlier(*args),
+            take_stored_tell=lambda agent, message: self.durable_messages.take_earlier(
+                agent, message
+            ),
             before_stop=lambda activation: self.calls.guaranteed.before_stop(activation),
             on_extended=lambda agent, ask, wait_s: self.deadlines.tell_terms(agent, ask, wait_s),
             stand_in=lambda record: self.minority.activation_for(record),
@@ -158,7 +160,7 @@ class AgentComponents:
 
     def _add_messaging(self, context: AgentContext) -> None:
         """Build the components that send, receive and cancel calls."""
-        self.outbox = Outbox(context, self.hosts.speaks)
+        self.envelopes = EnvelopeBatcher(context, self.hosts.speaks)
         self.calls = Calls(
             context,
             self,
@@ -173,7 +175,7 @@ class AgentComponents:
             on_cancel=lambda parts: self.deadlines.on_cancel(parts),
             on_read=lambda peer, id_, upto: self.streams.on_read(peer, id_, upto),
         )
-        self.streams = Streams(context, self.outbox, self.hosts.speaks)
+        self.streams = Streams(context, self.envelopes, self.hosts.speaks)
         self.deadlines = CallDeadlines(context, self, self.streams, self.inbox.forwards)
         self.deadlocks = DeadlockDetector(context, self)
         self.anonymous = AnonymousAgents(self.classes, self.activations, self.calls)

@@ -124,7 +124,7 @@ class AgentEngine:
         if self._beats % SWEEP_BEATS == 0:
             parts.calls.sweep()
             parts.inbox.sweep()
-            parts.outbox.check_links()
+            parts.envelopes.check_links()
             parts.deadlines.sweep()
             parts.streams.sweep()
             parts.reminders.on_beat()
@@ -261,13 +261,13 @@ class AgentEngine:
 
     def on_peer(self, peer: str, *, up: bool) -> None:
         if not up:
-            self.parts.outbox.far.discard(peer)
-            self.parts.outbox.expect_link(peer)
+            self.parts.envelopes.far.discard(peer)
+            self.parts.envelopes.expect_link(peer)
             self.parts.hosts.on_peer_down(peer)
             self.parts.calls.on_peer_down(peer)
             self.parts.deadlines.on_peer_down(peer)
         else:
-            self.parts.outbox.send_buffered(peer)
+            self.parts.envelopes.send_buffered(peer)
             self.parts.calls.router.check_again()
             self.parts.hosts.changed.notify()
         self.parts.placement.on_peer(peer, up=up)
@@ -381,7 +381,7 @@ class AgentEngine:
             "calls": parts.calls.statistics(),
             "methods": parts.latency_targets.statistics(),
             "incoming": parts.inbox.statistics(),
-            "outbox": parts.outbox.statistics(),
+            "outbox": parts.envelopes.statistics(),
             "dead_letters_total": parts.dead_letters.total,
             "moves": {**parts.migration.statistics(), **parts.migration_target.statistics()},
             "apart": parts.minority.statistics(),

@@ -129,7 +129,7 @@ def waiting_lines(group: Group, stores: Stores, agents: AgentEngine) -> dict[str
         "mailboxes": parts.activations.mailboxes,
         "turns": parts.activations.gate.statistics,
         "threads": parts.activations.pools.lines,
-        "links": parts.outbox.links,
+        "links": parts.envelopes.links,
     }
 
 

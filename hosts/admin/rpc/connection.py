@@ -78,7 +78,7 @@ class CallHandler:
         """(until when it waits, its call, the frame) of each answer that waits for room."""
         self._frame_taken = AppliedSignal(host.runtime.group.own_loop.create_future)
         self._frame_numbers = count()
-        self._backlog = ReplyBacklog(host.runtime.agents.parts.outbox.links)
+        self._backlog = ReplyBacklog(host.runtime.agents.parts.envelopes.links)
         self._now = host.runtime.group.clock.monotonic
         self._sending_since, self._sending_bytes = self._now(), 0
         self._open_bytes = self._unsent_bytes = self._deferred_bytes = 0

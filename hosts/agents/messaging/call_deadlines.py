@@ -41,8 +41,8 @@ class CallDeadlines:
         self._clock = context.group.clock.monotonic
         self._live = parts.activations.live
         self._streams = streams
-        self._outbox = parts.outbox
-        self._keepalive = Keepalive(context, parts.outbox)
+        self._envelopes = parts.envelopes
+        self._keepalive = Keepalive(context, parts.envelopes)
         self._forwards = forwards
         self._speaks = parts.hosts.speaks
         self._stoppable: dict[tuple[str, int], tuple[Activation, Message]] = {}
@@ -87,7 +87,7 @@ class CallDeadlines:
         if not message.ended and "timeout" not in (message.options or {}):
             timeout_s = limit_s or NEVER_S
             message.deadline = self._clock() + timeout_s
-            self._outbox.add(reader.host, [wire.TERMS, id_, int(timeout_s * 1000), True])
+            self._envelopes.add(reader.host, [wire.TERMS, id_, int(timeout_s * 1000), True])
         return runs
 
     def tell_terms(
@@ -111,7 +111,7 @@ class CallDeadlines:
             if timeout_s is not None:
                 timeout_ms = max(1, int(timeout_s * 1000))
                 message.deadline = self._clock() + timeout_s
-            self._outbox.add(host, [wire.TERMS, message.id, timeout_ms, message.stops])
+            self._envelopes.add(host, [wire.TERMS, message.id, timeout_ms, message.stops])
         if message.stops or message.until:
             self._stoppable[host, message.id] = activation, message
             message.on_end = lambda _: self._stoppable.pop((host, message.id), None)
@@ -128,7 +128,7 @@ class CallDeadlines:
                 return
         forward = self._forwards.of_flush(target, 0)
         if forward is not None and hops < wire.HOPS_MAX:
-            self._outbox.add(forward.host, [wire.CANCEL, id_, target, origin, hops + 1, why])
+            self._envelopes.add(forward.host, [wire.CANCEL, id_, target, origin, hops + 1, why])
 
     def on_peer_down(self, peer: str) -> None:
         """Stop the streams and the stoppable asks of a disconnected host."""

@@ -94,7 +94,7 @@ class CallCanceller:
 
     def tell_host_of(self, message: OutgoingMessage, envelope: wire.Envelope) -> None:
         """Send an envelope to the host that handles the message."""
-        self.parts.outbox.add(message.peer, envelope)
+        self.parts.envelopes.add(message.peer, envelope)
 
     def on_terms(self, peer: str, id_: int, timeout_ms: int, stops: bool) -> None:
         """Apply the timeout and the cancellation policy that the called method declares."""
@@ -105,7 +105,7 @@ class CallCanceller:
                 message.allow(timeout_ms / 1000)
         else:  # the caller gave up before the terms arrived
             why = "its caller stopped waiting"
-            self.parts.outbox.add(peer, [wire.CANCEL, id_, "", self.context.host_id, 0, why])
+            self.parts.envelopes.add(peer, [wire.CANCEL, id_, "", self.context.host_id, 0, why])
 
 
 def renewed(future: asyncio.Future[Any] | None) -> asyncio.Future[Any]:

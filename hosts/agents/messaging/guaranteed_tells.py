@@ -54,7 +54,7 @@ from quorate.hosts.model.turn import COMMITTED, Turn, current_turn
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
-    from quorate.hosts.agents.messaging.outbox import Outbox
+    from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.routing import MessageRouter
     from quorate.hosts.model.context import AgentContext
@@ -76,10 +76,10 @@ EXTENSION_S: Final = 30.0
 class Keepalive:
     """Extends deadlines for the guaranteed tells that one host receives."""
 
-    def __init__(self, context: AgentContext, outbox: Outbox) -> None:
+    def __init__(self, context: AgentContext, envelopes: EnvelopeBatcher) -> None:
         self._now = context.group.clock.monotonic
         self._scheduler = context.group.scheduler
-        self._outbox = outbox
+        self._envelopes = envelopes
 
     def watch(self, activation: Activation, message: Message) -> None:
         """Keep the sender of a message waiting until it ends or leaves this activation."""
@@ -99,7 +99,7 @@ class Keepalive:
         elif message.origin is not None:
             message.deadline = self._now() + wait_s
             terms = [wire.TERMS, message.id, int(wait_s * 1000), message.stops]
-            self._outbox.add(message.origin.host, terms)
+            self._envelopes.add(message.origin.host, terms)
 
 
 # --------------------------------------------------------------------------------------------------

@@ -25,8 +25,8 @@ from quorate.core.errors import (
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
+from quorate.hosts.agents.messaging.envelope_batcher import unpacked
 from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
-from quorate.hosts.agents.messaging.outbox import unpacked
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.envelope import MessageEnvelope, unpack_message
 from quorate.hosts.model.message import Message, Sender
@@ -85,8 +85,8 @@ class Inbox:
         self._live = parts.activations.live
         self._activation_for = parts.activations.activation_for
         self._stand_in = parts.activations.stand_in
-        self._outbox = parts.outbox
-        parts.outbox.to_self = lambda envelope: self._on_envelope(context.host_id, envelope)
+        self._envelopes = parts.envelopes
+        parts.envelopes.to_self = lambda envelope: self._on_envelope(context.host_id, envelope)
         self._calls = calls
         self._on_dead = parts.dead_letters.add
         self._is_moving = is_moving
@@ -108,7 +108,7 @@ class Inbox:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a batch of envelopes. Raises `ProtocolError` if it is malformed."""
-        self._outbox.expect_link(peer)
+        self._envelopes.expect_link(peer)
         batch = message.get("b")
         compressed = message.get("z")
         try:
@@ -229,11 +229,11 @@ class Inbox:
             )
         activation.heard[process] = envelope.id
         message = self._message(origin, envelope, hops)
-        congested = self._outbox.congested
+        congested = self._envelopes.congested
         if congested and (link := congested.get(origin)):
             refusal = link.admit(message.method, 0, deadline_of(message), self._clock())
             if refusal:
-                self._outbox.fail_urgently(origin, message.id, refusal)
+                self._envelopes.fail_urgently(origin, message.id, refusal)
                 return
         activation.accept(message)
         self._counts["taken"] += 1
@@ -292,7 +292,7 @@ class Inbox:
             f"the call came from a replaced activation of agent {envelope.sender_name!r} "
             f"(epoch {envelope.sender_epoch})"
         )
-        self._outbox.add(origin, [wire.ERROR, envelope.id, wire.error_parts(Fenced(text))])
+        self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(Fenced(text))])
 
     def _give_back(self, origin: str, envelope: MessageEnvelope, error: QuorateError) -> None:
         """Return an unhandled message for rerouting if the agent may be elsewhere, or fail it.
@@ -313,9 +313,9 @@ class Inbox:
         elif envelope.kind == wire.TELL:
             self._on_dead(envelope.target, self._message(origin, envelope, 0), str(error))
         elif elsewhere:
-            self._outbox.add(origin, [wire.MOVED, envelope.id, host, epoch])
+            self._envelopes.add(origin, [wire.MOVED, envelope.id, host, epoch])
         else:
-            self._outbox.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
+            self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
 
     def _note_given_back(self, origin: str, target: str, id_: int) -> None:
         """Return the later messages of this sender too: see `_given_back`."""
@@ -330,7 +330,7 @@ class Inbox:
         why = (
             f"the message was not accepted here, and its sender, host {origin!r}, cannot be reached"
         )
-        self._outbox.add(
+        self._envelopes.add(
             origin,
             [wire.RETURNED, host, epoch, list(envelope)],
             lambda: self._on_dead(envelope.target, self._message(origin, envelope, 0), why),
@@ -371,7 +371,7 @@ class Inbox:
                         f"the method: the result has {len(body)} bytes; the limit is "
                         f"{wire.ORDINARY_BODY_BYTES_MAX} until host {host!r} is upgraded"
                     )
-                self._outbox.add(host, [wire.REPLY, id_, body, degraded])
+                self._envelopes.add(host, [wire.REPLY, id_, body, degraded])
                 return
             except QuorateError as error:
                 # A turn with writes has checked the encoding, but not the caller's size limit.
@@ -381,9 +381,9 @@ class Inbox:
         assert isinstance(value, BaseException)
         # MOVED makes the caller send again, which is safe only if the method never started.
         if isinstance(value, Moved) and not was_attempt(value):
-            self._outbox.add(host, [wire.MOVED, id_, value.host, value.epoch])
+            self._envelopes.add(host, [wire.MOVED, id_, value.host, value.epoch])
         else:
-            self._outbox.add(host, [wire.ERROR, id_, wire.error_parts(value)])
+            self._envelopes.add(host, [wire.ERROR, id_, wire.error_parts(value)])
 
     # --- forwarding -------------------------------------------------------------------------------
 
@@ -421,13 +421,13 @@ class Inbox:
             return
         self._counts["forwarded"] += 1
         sent = [wire.FORWARD, origin, hops + 1, list(envelope)]
-        self._outbox.add(
+        self._envelopes.add(
             host,
             sent,
             lambda: self._give_back(origin, envelope, Moved(f"host {host!r} is unreachable")),
         )
         if envelope.kind == wire.ASK:
-            self._outbox.add(origin, [wire.AT, envelope.id, host])
+            self._envelopes.add(origin, [wire.AT, envelope.id, host])
 
     # --- flushes ----------------------------------------------------------------------------------
 
@@ -457,14 +457,14 @@ class Inbox:
             self._flushed(origin, token, hops, is_last=True)
             return
         onward = [wire.FLUSH, token, target, origin, hops + 1, forward.epoch]
-        self._outbox.add(
+        self._envelopes.add(
             forward.host, onward, lambda: self._flushed(origin, token, hops + 1, is_last=True)
         )
         self._flushed(origin, token, hops, is_last=False)
 
     def _flushed(self, origin: str, token: int, hops: int, *, is_last: bool) -> None:
         """Answer a flush. `is_last` tells its sender that no further host will answer."""
-        self._outbox.add(origin, [wire.FLUSHED, token, hops, is_last])
+        self._envelopes.add(origin, [wire.FLUSHED, token, hops, is_last])
 
     def _on_open(self, target: str, origin: str, hops: int, epoch: int, upto: int) -> None:
         """Accept a sender's messages again, once it has received all the returned ones."""
@@ -473,7 +473,7 @@ class Inbox:
             self._given_back.pop((origin, target), None)
         forward = self.forwards.of_flush(target, epoch)
         if forward is not None and hops < wire.HOPS_MAX:
-            self._outbox.add(
+            self._envelopes.add(
                 forward.host, [wire.OPEN, target, origin, hops + 1, forward.epoch, upto]
             )
 

@@ -10,7 +10,7 @@ from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
-from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.model.classes import Classes
 
@@ -26,4 +26,4 @@ class AgentParts(Protocol):
     states: AgentStates
     dead_letters: DeadLetters
     activations: Activations
-    outbox: Outbox
+    envelopes: EnvelopeBatcher

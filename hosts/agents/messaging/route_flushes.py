@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from quorate.hosts.agents.messaging.outbox import Outbox
+from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.model import envelope as wire
 
 if TYPE_CHECKING:
@@ -37,9 +37,9 @@ class _Flush:
 class Flushes:
     """The flushes that one host is waiting for."""
 
-    def __init__(self, context: AgentContext, outbox: Outbox) -> None:
+    def __init__(self, context: AgentContext, envelopes: EnvelopeBatcher) -> None:
         self._context = context
-        self._outbox = outbox
+        self._envelopes = envelopes
         self._waiting: dict[int, _Flush] = {}
         self._token = context.group.rng.getrandbits(40) << 20
 
@@ -59,7 +59,7 @@ class Flushes:
         try:
             while True:
                 # It is repeated, because a connection on its route may have broken meanwhile.
-                self._outbox.add(host, parts, lambda: self._end(token, False))
+                self._envelopes.add(host, parts, lambda: self._end(token, False))
                 await asyncio.wait([flush.waiter], timeout=FLUSH_TIMEOUT_S)
                 if flush.waiter.done():
                     return flush.waiter.result()
@@ -85,9 +85,9 @@ class Flushes:
         if host == self._context.host_id:
             # Local streams are delivered at once. They would overtake a queued envelope, and be
             # returned again.
-            self._outbox.to_self(parts)
+            self._envelopes.to_self(parts)
         else:
-            self._outbox.add(host, parts)
+            self._envelopes.add(host, parts)
 
     def _end(self, token: int, answered: bool) -> None:
         flush = self._waiting.pop(token, None)

@@ -75,7 +75,7 @@ class MessageRouter:
         self._clock = context.group.clock.monotonic
         self._directory = parts.directory
         self._may_act = parts.lease.valid
-        self._outbox = parts.outbox
+        self._envelopes = parts.envelopes
         self._activation_for = parts.activations.activation_for
         self._on_dead = parts.dead_letters.add
         self._stand_in = stand_in
@@ -90,7 +90,7 @@ class MessageRouter:
         """Asks that were sent to other hosts, by number."""
         self.routes: dict[str, Route] = {}
         self.holds: dict[str, HeldMessages] = {}
-        self._flushes = Flushes(context, parts.outbox)
+        self._flushes = Flushes(context, parts.envelopes)
         self.on_flushed = self._flushes.on_flushed
         self._overtaken: dict[str, int] = {}
         """Name -> the message number up to which returned messages are not resent."""
@@ -130,7 +130,7 @@ class MessageRouter:
             if isinstance(message, StreamAsk):
                 message.peer, self.pending[message.id] = host, message
                 sender = message.sender or self._program
-                self._outbox.to_self(wire.of_message(message, sender, target, 0, self._clock()))
+                self._envelopes.to_self(wire.of_message(message, sender, target, 0, self._clock()))
                 return
             try:
                 activation = self._activation_for(target, 0)
@@ -156,7 +156,7 @@ class MessageRouter:
                 message.options, body
             ):
                 raise wire.too_new(target, message.method, route.host)
-            if self._outbox.congested:
+            if self._envelopes.congested:
                 self._admit(route, message, parts)
         except QuorateError as error:
             if message.until and isinstance(error, Overloaded):
@@ -176,11 +176,11 @@ class MessageRouter:
         else:
             route.has_tells = True
         self._counts["remote"] += 1
-        self._outbox.add(route.host, parts, lambda: self._on_unsent(target, route.host, message))
+        self._envelopes.add(route.host, parts, lambda: self._on_unsent(target, route.host, message))
 
     def _admit(self, route: Route, message: Message, parts: wire.Envelope) -> None:
         """Raise `Overloaded` if the link is too slow for an ask's deadline."""
-        link, deadline = self._outbox.congested.get(route.host), deadline_of(message)
+        link, deadline = self._envelopes.congested.get(route.host), deadline_of(message)
         if link is None or deadline == math.inf:
             return
         if refusal := link.admit(
@@ -194,7 +194,7 @@ class MessageRouter:
         """Reroute a message that could not be sent."""
         self.forget(message)
         self.came_back(target, message)
-        if not message.ended and self._outbox.is_busy(host):
+        if not message.ended and self._envelopes.is_busy(host):
             self.holds[target].full_link = host
             self.holds[target].is_mailbox_full = False
             if message.kind == "tell":  # it has a route, and waits only for room
@@ -441,7 +441,7 @@ class MessageRouter:
         def may_overtake(host: str) -> bool:
             """If the old or the new host has failed, nothing is gained by waiting."""
             # A full mailbox may still return the asks that are ahead of the flush.
-            may_return = hold.full_link and (host in hold.closed or self._outbox.is_busy(host))
+            may_return = hold.full_link and (host in hold.closed or self._envelopes.is_busy(host))
             if route is None or not (route.has_tells or may_return) or binding is None:
                 return False
             is_healthy = self._context.is_up(host) and self._directory.has_lease(host)
@@ -508,7 +508,7 @@ class MessageRouter:
     def has_backlog(self) -> bool:
         """Return whether messages wait for room on a link, such as those of a forwarded mailbox."""
         is_held = any(hold.full_link for hold in self.holds.values())
-        return is_held or any(map(self._outbox.is_busy, self._outbox.congested))
+        return is_held or any(map(self._envelopes.is_busy, self._envelopes.congested))
 
     def stop(self) -> None:
         """Fail all held messages. Safe to call twice."""

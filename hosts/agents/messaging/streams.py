@@ -36,7 +36,7 @@ from quorate.hosts.model.signatures import Signature
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.messaging.outbox import Outbox
+    from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.turn import Turn
@@ -235,13 +235,19 @@ class StreamWriter:
     """The stream of one ask. As the message's `origin`, it sits between the turn and the caller."""
 
     def __init__(
-        self, context: AgentContext, outbox: Outbox, message: Message, *, limit_s: float, kept: bool
+        self,
+        context: AgentContext,
+        envelopes: EnvelopeBatcher,
+        message: Message,
+        *,
+        limit_s: float,
+        kept: bool,
     ) -> None:
         """`limit_s` bounds the wait for the next item, and for the reader. 0 means no limit."""
         self._clock = context.group.clock.monotonic
         self._deadlines = context.group.deadlines
         self._loop = context.loop
-        self._outbox = outbox
+        self._envelopes = envelopes
         self.message = message
         self.limit_s = limit_s
         self.kept = kept
@@ -368,7 +374,7 @@ class StreamWriter:
             body = self._rows[self._sent - self.count]
             self._sent += 1
             piece = [wire.PIECE, self._reader_id, self._sent, body]
-            self._outbox.add(reader.host, piece, partial(self._on_unsent, self._sent))
+            self._envelopes.add(reader.host, piece, partial(self._on_unsent, self._sent))
         if self.end is not None and self._sent == self.count:
             self._loop.call_soon(self._send_end)  # after it is known whether the items were sent
 
@@ -422,12 +428,14 @@ Owner = tuple[str, int]
 class Streams:
     """The streams of one host."""
 
-    def __init__(self, context: AgentContext, outbox: Outbox, speaks: Callable[[str], int]) -> None:
+    def __init__(
+        self, context: AgentContext, envelopes: EnvelopeBatcher, speaks: Callable[[str], int]
+    ) -> None:
         """`speaks(host)` returns the agent protocol version of a host."""
         self._speaks = speaks
         self._context = context
         self._clock = context.group.clock.monotonic
-        self._outbox = outbox
+        self._envelopes = envelopes
         self._readers: dict[tuple[str, int], tuple[Activation | None, StreamWriter]] = {}
         """(the reader's host, the number of its ask) -> its stream."""
         self.kept: dict[Owner, dict[str, tuple[Activation | None, StreamWriter]]] = {}
@@ -465,7 +473,7 @@ class Streams:
             message.fail(Compacted(text) if request_id else UsageError("after= needs a request_id"))
             return False
         pieces = StreamWriter(
-            self._context, self._outbox, message, limit_s=limit_s, kept=bool(request_id)
+            self._context, self._envelopes, message, limit_s=limit_s, kept=bool(request_id)
         )
         pieces.attach(reader, message.id, 0)
         message.origin = pieces
@@ -557,7 +565,7 @@ class Streams:
     def _on_carry(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, life, id_, method, count, rows = args
         message = Message("ask", str(method))
-        pieces = StreamWriter(self._context, self._outbox, message, limit_s=0, kept=True)
+        pieces = StreamWriter(self._context, self._envelopes, message, limit_s=0, kept=True)
         pieces.restore(int(count), [bytes(row) for row in rows])
         self.kept.setdefault((str(name), int(life)), {})[str(id_)] = None, pieces
         reply(True)

@@ -14,7 +14,7 @@ import pytest
 from quorate import Host
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.messaging.outbox import Outbox, Row
+from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher, Row
 from quorate.hosts.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Keeper, Scribe
@@ -25,8 +25,8 @@ KEPT_BYTES_MAX = 4 << 20
 @contextmanager
 def full(host: Host) -> Iterator[list[Any]]:
     """Make this host's outgoing links full, except for urgent messages."""
-    outbox = host.runtime.agents.parts.outbox
-    send, refused = outbox._send, []
+    batcher = host.runtime.agents.parts.envelopes
+    send, refused = batcher._send, []
 
     def refuse(peer: str, message: dict[str, Any], lane: Lane) -> bool:
         if lane is Lane.URGENT:
@@ -34,11 +34,11 @@ def full(host: Host) -> Iterator[list[Any]]:
         refused.append(message)
         return False
 
-    outbox._send = refuse
+    batcher._send = refuse
     try:
         yield refused
     finally:
-        outbox._send = send
+        batcher._send = send
 
 
 async def answers(harness: AgentCluster) -> list[Any]:
@@ -60,10 +60,10 @@ def test_answers_wait_for_room(harness: AgentCluster) -> None:
 def test_an_answer_that_is_thrown_away_is_noticed(
     harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def throw_away(self: Outbox, peer: str, row: Row) -> None:
+    def throw_away(self: EnvelopeBatcher, peer: str, row: Row) -> None:
         row[1]()
 
-    monkeypatch.setattr(Outbox, "_buffer_or_fail", throw_away)
+    monkeypatch.setattr(EnvelopeBatcher, "_buffer_or_fail", throw_away)
     assert any(isinstance(one, OutcomeUnknown) for one in harness.run(answers(harness)))
 
 
@@ -71,7 +71,7 @@ def test_an_answer_that_is_thrown_away_is_noticed(
 async def test_a_caller_with_too_much_pending_data_gets_an_error_at_once(
     harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(f"{Outbox.__module__}.KEPT_BYTES_MAX", KEPT_BYTES_MAX)
+    monkeypatch.setattr(f"{EnvelopeBatcher.__module__}.KEPT_BYTES_MAX", KEPT_BYTES_MAX)
     a, b, _ = harness.hosts
     keeper = await a.agents.start(Keeper, harness.name(), args={"first": 1}, hints={"host": "b"})
     await keeper.echo("hello")
@@ -83,7 +83,7 @@ async def test_a_caller_with_too_much_pending_data_gets_an_error_at_once(
             with pytest.raises(OutcomeUnknown, match="reply was dropped"):
                 await late
         assert now() - began < 20, "long before the deadline"
-        outbox = b.runtime.agents.parts.outbox
-        rows = [row for kept in outbox._buffered.values() for row in kept]
+        batcher = b.runtime.agents.parts.envelopes
+        rows = [row for kept in batcher._buffered.values() for row in kept]
         assert sum(len(row[0][2]) for row in rows if row[0][0] == wire.REPLY) <= KEPT_BYTES_MAX
     assert [await one for one in asks[:2]] == [[large, None]] * 2

@@ -9,7 +9,12 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.error_logging import FailureLog
 from quorate.hosts.agents.activation import mailbox
-from quorate.hosts.agents.messaging import guaranteed_tells, outbox, route_flushes, routing
+from quorate.hosts.agents.messaging import (
+    envelope_batcher,
+    guaranteed_tells,
+    route_flushes,
+    routing,
+)
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.hooks import AgentHooks
@@ -55,7 +60,7 @@ def narrow_links(cluster, bytes_per_s):
 
 @pytest.fixture
 def incompressible(monkeypatch):
-    monkeypatch.setattr(outbox, "packed", lambda batch: None)
+    monkeypatch.setattr(envelope_batcher, "packed", lambda batch: None)
 
 
 pytestmark = pytest.mark.usefixtures("incompressible")
@@ -296,7 +301,7 @@ async def test_a_burst_of_large_replies_waits_for_the_link():
     [
         (routing, "IDLE_ROUTES_MAX", 0),
         (route_flushes, "FORWARDED_TIMEOUT_S", 0),
-        (outbox, "SENT_AGAIN", outbox.SENT_AGAIN | {wire.FLUSH}),
+        (envelope_batcher, "SENT_AGAIN", envelope_batcher.SENT_AGAIN | {wire.FLUSH}),
     ],
 )
 def test_overtaken_tells_are_noticed(monkeypatch, bug):

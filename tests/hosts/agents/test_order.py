@@ -102,7 +102,7 @@ async def started(size, log_class=Log, sender_class=Sender, **settings):
 
 def delay_messages(monkeypatch, cluster, delay_s):
     """Delay the messages that the first host sends to agents, but not those of Raft."""
-    links = cluster.hosts["a"].runtime.agents.parts.outbox
+    links = cluster.hosts["a"].runtime.agents.parts.envelopes
     add, loop, count = links.add, asyncio.get_running_loop(), itertools.count()
     monkeypatch.setattr(
         links, "add", lambda *args: loop.call_later(delay_s + next(count) * 1e-6, add, *args)

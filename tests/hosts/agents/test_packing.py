@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from quorate.hosts.agents.messaging.outbox import packed, unpacked
+from quorate.hosts.agents.messaging.envelope_batcher import packed, unpacked
 from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.sample_agents import Keeper
 
@@ -25,12 +25,12 @@ def test_a_compressible_batch_is_packed_and_unpacked_unchanged() -> None:
 async def test_far_hosts_get_large_messages_packed(harness: AgentCluster) -> None:
     a, b, _ = harness.hosts
     keeper = await a.agents.start(Keeper, harness.name(), hints={"host": "b"})
-    outboxes = [host.runtime.agents.parts.outbox for host in (a, b)]
+    batchers = [host.runtime.agents.parts.envelopes for host in (a, b)]
     text = "two cups of tea, " * 10_000
     assert await keeper.echo(text) == [text, None]
-    assert [outbox.packed for outbox in outboxes] == [0, 0], "hosts side by side"
-    for outbox, far in zip(outboxes, "ba", strict=True):
-        outbox.far = {far}
+    assert [batcher.packed for batcher in batchers] == [0, 0], "hosts side by side"
+    for batcher, far in zip(batchers, "ba", strict=True):
+        batcher.far = {far}
     assert await keeper.echo("short") == ["short", None]
     assert await keeper.echo(text) == [text, None]
-    assert [outbox.packed for outbox in outboxes] == [1, 1]
+    assert [batcher.packed for batcher in batchers] == [1, 1]

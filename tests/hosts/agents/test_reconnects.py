@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.messaging.outbox import RECONNECT_S, Outbox
+from quorate.hosts.agents.messaging.envelope_batcher import RECONNECT_S, EnvelopeBatcher
 from tests.hosts.agents.runs.hosts import pause
 
 
@@ -46,7 +46,7 @@ async def without_return_link(hosts):
 @pytest.mark.parametrize("hosts", [3, 5])
 async def test_results_and_errors_wait_for_the_link(hosts, has_bug, monkeypatch):
     if has_bug:
-        monkeypatch.setattr(Outbox, "expect_link", lambda outbox, peer: None)
+        monkeypatch.setattr(EnvelopeBatcher, "expect_link", lambda batcher, peer: None)
     async with without_return_link(hosts) as (cluster, agent):
         answers = asyncio.gather(*map(agent.echo, range(-1, 50)), return_exceptions=True)
         await pause(0.1)
@@ -79,7 +79,7 @@ async def test_waiting_replies_do_not_make_the_new_link_look_full():
         async with asyncio.timeout(RECONNECT_S):
             while not runtime.relay.is_up("a"):
                 await pause(0.001)
-        assert not runtime.agents.parts.outbox.is_busy("a")
+        assert not runtime.agents.parts.envelopes.is_busy("a")
         assert await answer == 1
 
 
@@ -97,12 +97,12 @@ async def test_a_stream_waits_for_the_link():
 
 async def test_replies_are_discarded_if_the_link_stays_down():
     async with without_return_link(3) as (cluster, agent):
-        outbox = cluster.hosts["b"].runtime.agents.parts.outbox
+        batcher = cluster.hosts["b"].runtime.agents.parts.envelopes
         answer = asyncio.ensure_future(agent.echo(1))
         await pause(0.1)
-        assert outbox._buffered and not outbox.congested
+        assert batcher._buffered and not batcher.congested
         await pause(RECONNECT_S)
-        assert not outbox._buffered and outbox.unsent == 1
+        assert not batcher._buffered and batcher.unsent == 1
         with pytest.raises(quorate.OutcomeUnknown):
             await answer
         cluster.world.network.heal()

@@ -281,8 +281,8 @@ async def test_pieces_that_find_no_room_on_their_way_are_sent_again(
     harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer, _ = await start(harness, "b")
-    outbox = harness.hosts[1].runtime.agents.parts.outbox
-    send, batches, refused = outbox._send, itertools.count(), []
+    batcher = harness.hosts[1].runtime.agents.parts.envelopes
+    send, batches, refused = batcher._send, itertools.count(), []
 
     def send_some(peer: str, message: dict[str, Any], lane: Any) -> bool:
         if any(part[0] == wire.PIECE for part in message["b"]) and next(batches) % 3 == 1:
@@ -290,7 +290,7 @@ async def test_pieces_that_find_no_room_on_their_way_are_sent_again(
             return False
         return send(peer, message, lane)
 
-    monkeypatch.setattr(outbox, "_send", send_some)
+    monkeypatch.setattr(batcher, "_send", send_some)
     numbers = [piece["n"] async for piece in writer.count(500)]
     assert numbers == list(range(1, 501))
     assert refused

@@ -11,7 +11,7 @@ from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.directory.hosts import AgentHosts
-from quorate.hosts.agents.messaging import outbox
+from quorate.hosts.agents.messaging import envelope_batcher
 from quorate.hosts.agents.runs import journal, retention
 from quorate.hosts.agents.state import buffer
 from quorate.hosts.model import envelope
@@ -249,9 +249,9 @@ def test_a_large_call_on_a_slow_link_delays_no_heartbeat_or_write_and_is_not_ove
 @pytest.mark.parametrize("bug", ["shares the lane of Raft", "is overtaken"])
 def test_a_large_call_in_the_wrong_lane_is_noticed(bug, monkeypatch):
     def lane(self, peer, rows):
-        is_large = outbox._size(rows[0][0]) > envelope.BATCH_BYTES_MAX
+        is_large = envelope_batcher._size(rows[0][0]) > envelope.BATCH_BYTES_MAX
         return Lane.BULK if is_large and bug == "is overtaken" else Lane.NORMAL
 
-    monkeypatch.setattr(outbox.Outbox, "_lane", lane)
+    monkeypatch.setattr(envelope_batcher.EnvelopeBatcher, "_lane", lane)
     with pytest.raises((AssertionError, quorate.Unavailable)):
         run_scenario(call_over_slow_links())

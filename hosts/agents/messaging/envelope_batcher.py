@@ -89,7 +89,7 @@ def _nothing(*_: object) -> None:
     return None
 
 
-class Outbox:
+class EnvelopeBatcher:
     """The outgoing envelopes of one host."""
 
     def __init__(self, context: AgentContext, speaks: Callable[[str], int]) -> None:
