@@ -187,6 +187,7 @@ class AgentComponents:
             valid=lambda: self.lease.valid() and not context.group.is_paused,
             placed_here=self.lease.covers,
             activate=lambda name: self.activations.activation_for(name, 0),
+            late_messages=lambda activation: self.migration_target.late_messages(activation),
         )
         self.timers = Timers(context)
         self.reminders = Reminders(context, this_host)
@@ -238,7 +239,7 @@ class AgentComponents:
             carry=self.streams.carry,
         )
         self.activations.gates.append(self.migration.check)
-        self.migration_target = MigrationTarget(context, self)
+        self.migration_target = MigrationTarget(context, self, self.calls.router)
         self.drain = Drain(
             context,
             self,

@@ -66,24 +66,24 @@ class Calls:
         interceptor: Interceptor,
     ) -> None:
         """`stand_in(record)` returns the host that answers for an agent without a majority."""
-        self.now: Callable[[], float] = context.group.clock.monotonic
-        self._live = parts.activations.live
-        self._handled_tells = parts.activations.handled_tells
-        self._methods = LocalMethods(parts)
-        self.method_of, self._declared_timeout_s = self._methods.find, self._methods.timeout_s
-        self.common_name = self._methods.common_name
-        self._class_error = parts.directory.class_error
-        self._slow, self._checked = parts.classes.slow, parts.classes.checked
-        self._on_dead = parts.dead_letters.add
-        self._deadlines = context.group.deadlines
-        self._loop, self._own_loop = context.loop, context.group.own_loop
+        group = self._group = context.group
+        self.now: Callable[[], float] = group.clock.monotonic
+        self._loop = context.loop
+        self._own_loop = group.own_loop
+        self._deadlines = group.deadlines
         self._host_id = context.host_id
         self._program = Sender(context.host_id)
         self._timeout_s = context.settings.timeout_s
-        self.asks_max = context.settings.calls_pending_max
+        self._live = parts.activations.live
+        self._handled_tells = parts.activations.handled_tells
+        self._classes = parts.classes
+        self._directory = parts.directory
+        self._on_dead = parts.dead_letters.add
+
         self.asks = 0
+        """The number of asks that wait for a reply."""
+        self.asks_max = context.settings.calls_pending_max
         self.latency = Histogram()
-        self.breakers = Breakers()
         self._left: dict[tuple[str, int], int] = {}
         """(agent, epoch) that moved away from this host -> the epoch of its next placement."""
         self._notices: dict[tuple[int, str], str] = {}
@@ -92,23 +92,28 @@ class Calls:
         """Local agent -> the tells that were held for it in this iteration of the event loop."""
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
+
+        self.breakers = Breakers()
         self.router = MessageRouter(context, parts, stand_in=stand_in)
-        self._pending, self._holds = self.router.pending, self.router.holds
-        self._routes = self.router.routes
-        self._group, release = context.group, context.group.once.tracker.release
-        self._retries = AskRetries(
-            context.loop, context.group.rng, self._timeout_s, self.ask, interceptor, release
-        )
-        self.named = self._retries.named
-        canceller = self.canceller = CallCanceller(context, parts, self._pending)
-        self.put_off, self.stop_turn = canceller.put_off, canceller.stop_turn
-        self.tell_host_of = canceller.tell_host_of
+        self._pending = self.router.pending
+        self.canceller = CallCanceller(context, parts, self._pending)
         self.guaranteed = GuaranteedSender(context, parts, self.ask, self.router)
-        self._tell_queues = self.guaranteed.queues
-        self._stored_tells = self.guaranteed.stored
         self.interceptor = interceptor
         self.runs: StartedRuns
-        self.dispatch, self.forget = self.router.dispatch, self.router.forget
+        self._methods = LocalMethods(parts)
+        release = group.once.tracker.release
+        self._retries = AskRetries(
+            context.loop, group.rng, self._timeout_s, self.ask, interceptor, release
+        )
+
+        # Proxies and outgoing messages reach these components through this object.
+        self.method_of = self._methods.find
+        self.common_name = self._methods.common_name
+        self.named = self._retries.named
+        self.forget = self.router.forget
+        self.put_off = self.canceller.put_off
+        self.stop_turn = self.canceller.stop_turn
+        self.tell_host_of = self.canceller.tell_host_of
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -126,7 +131,7 @@ class Calls:
         `sender` is given only for the attempts of a guaranteed tell. Raises `UsageError`,
         `Overloaded`, `Stopped`.
         """
-        if method in self._checked:
+        if method in self._classes.checked:
             method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and is_repeated(options):
             return self._retries.ask(target, method, args, kwargs, options)
@@ -140,10 +145,10 @@ class Calls:
         self.asks += 1
         message.future = future
         timeout_s = self._timeout_s
-        if options or self._slow:
+        if options or self._classes.slow:
             explicit_s = options.get("timeout") if options else None
             timeout_s = (
-                explicit_s or self._declared_timeout_s(target, method, message.known) or timeout_s
+                explicit_s or self._methods.timeout_s(target, method, message.known) or timeout_s
             )
         message.asked_at = self.now()
         message.timeout_s = timeout_s
@@ -156,6 +161,7 @@ class Calls:
         return message
 
     def _check_breaker(self, message: OutgoingMessage, timeout_s: float) -> BreakerOpen | None:
+        """Return the error for an ask whose method has stopped answering, if it must get one."""
         destination = message.target, message.method
         if destination not in self.breakers.failing or deadline_of(message) == math.inf:
             return None
@@ -190,7 +196,7 @@ class Calls:
         self.asks += 1
         message.future = self._own_loop.create_future()
         message.future.add_done_callback(retrieve_error)
-        explicit_s = options.get("timeout") or self._declared_timeout_s(
+        explicit_s = options.get("timeout") or self._methods.timeout_s(
             target, method, message.known
         )
         message.wait_s = explicit_s or self._timeout_s
@@ -211,7 +217,7 @@ class Calls:
         Raises `UsageError`, `Stopped`, or `MailboxFull` if that is known immediately. A later
         failure produces a dead letter.
         """
-        if method in self._checked:
+        if method in self._classes.checked:
             method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and options.get("delivery", "at_most_once") != "at_most_once":
             self._own_loop.call(lambda: self.guaranteed.tell(target, method, args, kwargs, options))
@@ -234,6 +240,7 @@ class Calls:
         options: dict[str, Any] | None,
         make: type[S] = OutgoingMessage,
     ) -> S:
+        """Create a message from the running code. Raises `Fenced`, `UsageError`, `Stopped`."""
         if self._stopped is not None:
             raise self._stopped
         known = None
@@ -246,27 +253,31 @@ class Calls:
         turn = current_turn.get()
         if turn is None:
             message.sender = self._program
-        else:
-            activation = activation_of(turn)
-            message.sender = Sender(self._host_id, activation.name, activation.epoch)
-            if not activation.outbox.is_open(turn):
-                activation.outbox.check_lease()
-                message.held_in = turn
-            if kind == "ask" and not turn.closed:
-                message.chain = (*turn.message.chain, activation.name)
-                if len(message.chain) >= wire.CHAIN_NAMES_MAX:
-                    raise CircularAsk(
-                        f"the chain of nested calls is too long: {len(message.chain)} agents are "
-                        "waiting for each other"
-                    )
-                message.turn = turn
-                turn.waits_for[target] = turn.waits_for.get(target, 0) + 1
-                if turn.message.stops and "on_cancel" not in (options or {}):
-                    message.options = {**(options or {}), "on_cancel": "stop"}
-                    message.stops = True
-                if message.stops:
-                    turn.on_closed.append(lambda: self.canceller.end_with(turn, message))
+            return message
+        activation = activation_of(turn)
+        message.sender = Sender(self._host_id, activation.name, activation.epoch)
+        if not activation.outbox.is_open(turn):
+            activation.outbox.check_lease()
+            message.held_in = turn
+        if kind == "ask" and not turn.closed:
+            self._nest(message, turn)
         return message
+
+    def _nest(self, ask: OutgoingMessage, turn: Turn) -> None:
+        """Record that a turn waits for an ask, to detect deadlocks and to pass on cancellations."""
+        ask.chain = (*turn.message.chain, turn.activation.name)
+        if len(ask.chain) >= wire.CHAIN_NAMES_MAX:
+            raise CircularAsk(
+                f"the chain of nested calls is too long: {len(ask.chain)} agents are waiting for "
+                "each other"
+            )
+        ask.turn = turn
+        turn.waits_for[ask.target] = turn.waits_for.get(ask.target, 0) + 1
+        if turn.message.stops and "on_cancel" not in (ask.options or {}):
+            ask.options = {**(ask.options or {}), "on_cancel": "stop"}
+            ask.stops = True
+        if ask.stops:
+            turn.on_closed.append(lambda: self.canceller.end_with(turn, ask))
 
     def _send(self, message: OutgoingMessage) -> None:
         """Send a message, or queue it in its sender's outbox. A tell may raise `MailboxFull`."""
@@ -274,15 +285,16 @@ class Calls:
         if turn is not None and self._hold(message, turn):
             return
         target = message.target
-        if self._tell_queues or self._stored_tells:
+        if self.guaranteed.queues or self.guaranteed.stored:
             self.guaranteed.keep_behind(message)
         activation = self._live.get(target)
+        # A local agent gets it at once, unless earlier messages are still on their way to it.
         if (
             activation is not None
             and type(message) is not StreamAsk
-            and not (self._holds and target in self._holds)
-            and not (self._routes and target in self._routes)
-            and not (message.known and self._class_error(target, message.known.kind))
+            and target not in self.router.holds
+            and target not in self.router.routes
+            and not (message.known and self._directory.class_error(target, message.known.kind))
         ):
             try:
                 activation.accept(message)
@@ -297,7 +309,7 @@ class Calls:
                     raise
                 message.fail(error)
                 return
-        self.dispatch(target, message)
+        self.router.dispatch(target, message)
 
     def _send_deferred(self, message: OutgoingMessage) -> None:
         """Like `_send`, when the sender is no longer there to get an error."""

@@ -34,7 +34,7 @@ from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import start_missing_agent
-from quorate.hosts.agents.messaging.route_flushes import Flushes
+from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S, Flushes
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
@@ -289,7 +289,7 @@ class MessageRouter:
             hold = self.holds[target] = HeldMessages()
             self._counts["held"] += 1
             if not self._stopped:
-                self._tasks.spawn(self._find(target, hold))
+                hold.finder = self._tasks.spawn(self._find(target, hold))
         return hold
 
     async def _find(self, target: str, hold: HeldMessages) -> None:
@@ -455,17 +455,35 @@ class MessageRouter:
             del self.routes[target]
         return len(hold.returned) != back or hold.hint != hint
 
-    async def confirm_arrival(self, target: str) -> None:
-        """Wait until what this host's agents have sent to an agent on another host has arrived.
+    async def confirm_arrival(self, target: str, *, has_moved: bool = False) -> None:
+        """Wait until what this host's agents have sent to an agent is in its mailbox.
 
-        Something that travels through the Raft group then cannot overtake it. A link that does not
-        answer in time counts as one on which messages cannot be routed.
+        Something that travels through the Raft group then cannot overtake it. Messages that do not
+        arrive within `FLUSH_TIMEOUT_S` count as ones that cannot be routed. `has_moved` voids
+        earlier confirmations, which were for the agent's former mailbox.
         """
-        route = self.routes.get(target)
-        if route is not None and not route.quiet and route.last_agent_id > route.confirmed_id:
-            last_id = route.last_agent_id
-            await self._flushes.ask(target, route.host, lambda _: False)
-            route.confirmed_id = max(route.confirmed_id, last_id)
+        if has_moved and target in self.routes:
+            self.routes[target].confirmed_id = 0
+        until = self._clock() + FLUSH_TIMEOUT_S
+        while (left_s := until - self._clock()) > 0 and self._can_route(target):
+            route = self.routes.get(target)
+            if (hold := self.holds.get(target)) is not None:
+                assert hold.finder is not None
+                await asyncio.wait([hold.finder], timeout=left_s)
+            elif route is None or route.quiet or route.last_agent_id <= route.confirmed_id:
+                return
+            else:  # the flush may return messages, which are then held
+                last_id = route.last_agent_id
+                await self._flushes.ask(target, route.host, lambda _: False)
+                route.confirmed_id = max(route.confirmed_id, last_id)
+
+    def _can_route(self, target: str) -> bool:
+        """Return False if messages to an agent wait for a failover, or for room on a link."""
+        record = self._directory.peek(target)
+        if record is None or self._stopped:
+            return not self._stopped  # a message may be starting the agent
+        is_up = record.host == self._host_id or self._context.is_up(record.host)
+        return is_up and self._directory.runs(record) and not self._envelopes.is_busy(record.host)
 
     def on_peer_down(self, peer: str) -> None:
         """Drop the routes to a disconnected host. Messages that return later count as overtaken."""

@@ -7,6 +7,7 @@ along the old route has reached the agent.
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 
 from quorate.hosts.model.message import Message
@@ -40,6 +41,7 @@ class HeldMessages:
 
     __slots__ = (
         "closed",
+        "finder",
         "fresh",
         "full_link",
         "hint",
@@ -64,6 +66,8 @@ class HeldMessages:
         self.is_mailbox_full = False
         """Whether the mailbox, and not the link, was the last to lack room."""
         self.size_bytes = 0
+        self.finder: asyncio.Task[None] | None = None
+        """Locates the agent, and ends when it has sent or failed the messages."""
 
     def discard_ended(self) -> None:
         """Free the room of the messages that have ended."""

@@ -9,21 +9,34 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
+from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
 
 if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.messaging.routing import MessageRouter
     from quorate.hosts.model.context import AgentContext
 
 PREPARE: Final = "agent.prepare"
 COVER: Final = "agent.cover"
 FORGET: Final = "agent.forget"
+CONFIRM: Final = "agent.confirm"
+ARRIVING_S: Final = 30.0
+"""For this long after the preparation of a move, messages may still be following the agent."""
 CALL_TIMEOUT_S: Final = 5.0
+
+
+@dataclass(eq=False, slots=True)
+class _Arrival:
+    collection: asyncio.Task[None] | None = None
+    """Waits for the messages that follow the agent, once something depends on them."""
 
 
 @dataclass(eq=False, repr=False)
@@ -32,14 +45,17 @@ class MigrationTarget:
 
     context: AgentContext
     parts: AgentParts
+    router: MessageRouter
 
     def __post_init__(self) -> None:
         self._tasks = TaskSet(self.context.group.own_loop, "move")
         self.received = 0
+        self._arriving: dict[str, _Arrival] = {}
         requests = self.context.group.requests
         requests.handle(PREPARE, self._on_prepare)
         requests.handle(COVER, self._on_cover)
         requests.handle(FORGET, self._on_forget)
+        requests.handle(CONFIRM, self._on_confirm)
 
     def _answer(self, work: Awaitable[Any], reply: Reply) -> None:
         self._tasks.spawn(answer(work, reply))
@@ -74,7 +90,48 @@ class MigrationTarget:
             value = (codec.decode_value(data), codec.decode_value(local))
             self.parts.activations.prepare(name, life, int(epoch), value)
         self.received += 1
+        arrival = self._arriving[name] = _Arrival()
+        self.context.group.scheduler.call_later(ARRIVING_S, partial(self._forget, name, arrival))
         return True
+
+    # --- the messages that follow the agent -------------------------------------------------------
+
+    def late_messages(self, activation: Activation) -> asyncio.Task[None] | None:
+        """Return what a stored tell or `on_down` must wait for, if the agent has just arrived.
+
+        Its sender has confirmed only that earlier messages were in the agent's former mailbox.
+        """
+        arrival = self._arriving.get(activation.name)
+        if arrival is None:
+            return None
+        if arrival.collection is None:
+            arrival.collection = self._tasks.spawn(self._collect(activation.name, activation.epoch))
+        return None if arrival.collection.done() else arrival.collection
+
+    async def _collect(self, name: str, epoch: int) -> None:
+        """Wait until every host has confirmed its messages. One that fails is not waited for."""
+        ask = self.context.group.requests.ask
+        answers = (
+            ask(host, CONFIRM, [name, epoch], 2 * FLUSH_TIMEOUT_S) for host in self.parts.hosts.rows
+        )
+        await asyncio.gather(*answers, return_exceptions=True)
+
+    def _on_confirm(self, peer: str, args: list[Any], reply: Reply) -> None:
+        name, epoch = args
+        self._answer(self._confirm(str(name), int(epoch)), reply)
+
+    async def _confirm(self, name: str, epoch: int) -> None:
+        directory = self.parts.directory
+        until = self.context.group.clock.monotonic() + FLUSH_TIMEOUT_S
+        # The former host forwards its mailbox only when it learns of the move.
+        while (record := directory.lookup(name)) is None or record.epoch < epoch:
+            if not await directory.wait(name, until):
+                return
+        await self.router.confirm_arrival(name, has_moved=True)
+
+    def _forget(self, name: str, arrival: _Arrival) -> None:
+        if self._arriving.get(name) is arrival:
+            del self._arriving[name]
 
     def _on_forget(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, life = args

@@ -32,6 +32,7 @@ class DownNotices(Deliveries):
     """The notices for one host's agents. `explain(reason)` makes a reason more readable."""
 
     what = "down notice"
+    has_sender = True
 
     def explain(self, reason: str) -> str:
         return reason

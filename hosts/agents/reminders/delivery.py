@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Coroutine, Iterable, Mapping
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -59,6 +59,8 @@ class Deliveries:
     `_due`), the turn (`_run`), and the retry policy (`_retry_of`)."""
 
     what: str = "delivery"
+    has_sender = False
+    """Whether the work must stay behind the earlier messages of the agent that caused it."""
 
     def __init__(self, context: AgentContext, this_host: DeliveryHost) -> None:
         self._context = context
@@ -221,7 +223,8 @@ class Deliveries:
 
     # --- attempts ---------------------------------------------------------------------------------
 
-    def _begin(self, delivery: Delivery) -> None:
+    def _begin(self, delivery: Delivery, *, is_next: bool = False) -> None:
+        """Start an attempt. `is_next` is whether a later message of its sender has arrived."""
         record = self._group.machine.agent(delivery.name)
         if record is None or not self._this_host.placed_here(record):
             self.schedule.drop(delivery.name)
@@ -236,12 +239,20 @@ class Deliveries:
         except QuorateError as error:
             self._on_undelivered(delivery, error)
             return
+        if self.has_sender and not is_next and (late := self._this_host.late_messages(activation)):
+            self._spawn(self._begin_after(delivery, late), "wait for forwarded messages")
+            return
         if not delivery.why_dead:
             delivery.guard = self._guard_of(delivery, activation)
         if delivery.guard is None or delivery.why_dead or not delivery.guard.needs_isolation():
             self._post(delivery, activation)
         else:
             self._spawn(self._post_suspect(delivery, activation, delivery.guard), "crash suspect")
+
+    async def _begin_after(self, delivery: Delivery, late_messages: Awaitable[object]) -> None:
+        await late_messages
+        if self.schedule.has(delivery) and delivery.running and delivery.message is None:
+            self._begin(delivery)
 
     def _restore_failures(self, delivery: Delivery, record: AgentRecord) -> bool:
         """Continue the count of an earlier host. Return True if its backoff is not over."""

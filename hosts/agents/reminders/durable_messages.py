@@ -20,6 +20,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
+from quorate.core.tasks import shield
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter, letter_id
 from quorate.hosts.agents.reminders.delivery import Deliveries
@@ -42,7 +43,7 @@ from quorate.hosts.model.durable_message import (
 )
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.message import BEHIND, Message, Sender
+from quorate.hosts.model.message import BEHIND, Message, Sender, Work
 from quorate.hosts.model.turn import RUNNING, Turn, current_turn
 
 if TYPE_CHECKING:
@@ -69,6 +70,7 @@ class DurableMessages(Deliveries):
     """Delivers the stored messages for one host's agents."""
 
     what = "message"
+    has_sender = True
 
     def __init__(self, context: AgentContext, this_host: DeliveryHost) -> None:
         super().__init__(context, this_host)
@@ -170,22 +172,42 @@ class DurableMessages(Deliveries):
         last_key, index = (self._last_key_of(name, behind), 0) if type(behind) is str else behind
         message.options = {**message.options, BEHIND: [last_key, 0]}
         if self._group.applied_index < index:
-            catch_up = Message("call", "wait for a stored message")
-            catch_up.work = self._catch_up
-            return catch_up
+            return _waiting_turn(self._catch_up)
         key = last_key and self._next(line_of(last_key))
         if not key or key > last_key:
             return None
+        if older := self._take_older(activation, key, message):
+            return older
         self._add_next(name, line_of(key))
         delivery = self.schedule.get(name, key)
         if delivery.failures or delivery.undelivered or delivery.guard or delivery.suspect:
             return None
         if delivery.message is None:
             delivery.running = True
-            self._begin(delivery)
+            self._begin(delivery, is_next=True)
         if delivery.message is not None:
             activation.mailbox.remove(delivery.message)
         return delivery.message
+
+    def _take_older(self, activation: Activation, key: str, puller: Message) -> Message | None:
+        """Return what must precede a stored tell that an earlier instance of its sender has sent.
+
+        That instance's messages came from another host, so they may be behind `puller`.
+        """
+        stored = self._read_message(key)
+        if stored is None or puller.sender is None or puller.sender.host == stored.host:
+            return None
+        if late_messages := self._this_host.late_messages(activation):
+            return _waiting_turn(lambda _: shield(late_messages))
+        for waiting in activation.queue:
+            sender = waiting.sender
+            if sender is not None and (sender.host, sender.name) == (stored.host, stored.sender):
+                follows_key, _ = (waiting.options or {}).get(BEHIND, ("", 0))
+                if follows_key >= key:
+                    return None
+                activation.mailbox.remove(waiting)
+                return waiting
+        return None
 
     async def _catch_up(self, _: AgentHooks) -> None:
         with suppress(Unavailable):  # the tell then counts as one that cannot be routed
@@ -385,6 +407,13 @@ class DurableMessages(Deliveries):
         _, _, answer = await self._group.propose(command, 2 * len(listed) + len(data), None)
         if not results.raise_for(answer, f"send a message to agent {target_of(key)!r} again")[1]:
             raise Refused(f"the dead letter of agent {target_of(key)!r} has changed meanwhile")
+
+
+def _waiting_turn(wait: Work) -> Message:
+    """Return a turn that only waits, which keeps later messages from starting."""
+    message = Message("call", "wait for earlier messages")
+    message.work = wait
+    return message
 
 
 async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: DurableMessage) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -28,6 +28,8 @@ class DeliveryHost:
     """Returns the activation of an agent placed here, activating it if needed. Raises
     `QuorateError`.
     """
+    late_messages: Callable[[Activation], Awaitable[object] | None] = lambda _: None
+    """See `MigrationTarget.late_messages`."""
 
 
 def open_turn(activation: Activation, what: str) -> Turn:

@@ -13,6 +13,7 @@ from quorate.hosts.agents.activation.outbox import Outbox
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.tell_queues import TellQueues
+from quorate.hosts.agents.migration.target import MigrationTarget
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 
 sleep = asyncio.sleep  # tidy-ok: in virtual time
@@ -223,6 +224,59 @@ async def test_the_order_survives_a_move_of_the_receiver(kind):
         assert await answer == list(range(30))
 
 
+@pytest.mark.parametrize("kind", ["ask", "at_most_once", "at_least_once"])
+async def test_a_stored_tell_stays_behind_a_mailbox_that_is_forwarded(kind):
+    async with started(3) as (cluster, log, sender):
+        log.tell.add("busy", 0.2)
+        await sender.send([(kind, 0), ("exactly_once", 1)])
+        await cluster.hosts["b"].agents.move("log", "b")
+        await sleep(3)
+        assert handled == ["busy", 0, 1]
+
+
+async def test_on_down_stays_behind_a_mailbox_that_is_forwarded():
+    async with started(3) as (cluster, log, sender):
+        await log.watch("sender")
+        log.tell.add("busy", 0.2)
+        await sender.send([("at_most_once", 0)], stops=True)
+        await sleep(0.05)
+        await cluster.hosts["b"].agents.move("log", "b")
+        await sleep(3)
+        assert handled == ["busy", 0, "down"]
+
+
+class Starter(Sender):
+    async def send_to_new(self, name):
+        log = self.agents.get(Log, name)
+        log.tell.add(0)
+        log.options(delivery="exactly_once").tell.add(1)
+
+
+async def test_a_stored_tell_stays_behind_a_message_that_starts_its_receiver():
+    """No fault: the router holds the first tell, and `confirm_arrival` ignores holds."""
+    async with started(3, sender_class=Starter) as (_, _, sender):
+        for number in range(6):
+            handled.clear()
+            await sender.send_to_new(f"new-{number}")
+            await sleep(2)
+            assert handled == [0, 1]
+
+
+async def test_a_new_instance_does_not_pull_a_stored_tell_past_older_messages(monkeypatch):
+    async with started(3) as (cluster, log, sender):
+        agents = cluster.hosts["b"].agents
+        await agents.move("log", "a")
+        log.tell.add("busy", 0.5)
+        await sender.send([("at_most_once", 0), ("exactly_once", 1)])
+        await agents.move("sender", "b")
+        delay_messages(monkeypatch, cluster, 0.3)
+        await agents.move("log", "b")
+        await agents.get("sender").send([("exactly_once", 2)])
+        await agents.get("sender").send([("at_most_once", 3)])
+        await sleep(3)
+        assert handled == ["busy", 0, 1, 2, 3]
+
+
 async def test_a_cluster_with_old_hosts_gets_one_tell_at_a_time():
     async with started(3, command_version_max=10) as (_, log, _):
         for item in range(3):
@@ -232,7 +286,7 @@ async def test_a_cluster_with_old_hosts_gets_one_tell_at_a_time():
         assert handled == [0, 1, 2]
 
 
-async def nothing(*_):
+async def nothing(*_, **__):
     return None
 
 
@@ -256,6 +310,10 @@ BUGS = {
     "a stored tell passes the link": (
         (MessageRouter, "confirm_arrival", nothing),
         lambda patch: test_a_stored_tell_stays_behind_messages_on_a_slow_link(patch, "ask"),
+    ),
+    "a stored tell passes a forwarded mailbox": (
+        (MigrationTarget, "late_messages", lambda *_: None),
+        lambda _: test_a_stored_tell_stays_behind_a_mailbox_that_is_forwarded("ask"),
     ),
     "stops at once": (
         (GuaranteedSender, "before_stop", nothing),
