@@ -15,6 +15,7 @@ from quorate.chaos.mutants import (
     levels,
     machine,
     messages,
+    order,
     programs,
     raft,
     runs,
@@ -46,7 +47,7 @@ def virtual_mutants(*subjects: str) -> list[Mutant]:
     """
     from quorate.chaos.mutants import disasters, liveness, overload, routine, simulator_patches
 
-    simulated = (simulator_patches, disasters, levels, liveness, overload, routine)
+    simulated = (simulator_patches, disasters, levels, liveness, order, overload, routine)
     return [
         mutant
         for module in (*_MODULES, programs, *simulated)

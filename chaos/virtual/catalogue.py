@@ -21,6 +21,7 @@ from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.levels.subject import LevelsSubject
 from quorate.chaos.virtual.liveness.subject import LivenessSubject
 from quorate.chaos.virtual.mixed.subject import MixedSubject
+from quorate.chaos.virtual.order.subject import OrderSubject
 from quorate.chaos.virtual.overload.subject import OverloadSubject
 from quorate.chaos.virtual.routine.subject import RoutineSubject
 from quorate.chaos.virtual.stores.partitions import PartitionsSubject
@@ -49,6 +50,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     LivenessSubject.name: LivenessSubject,
     OverloadSubject.name: OverloadSubject,
     RoutineSubject.name: RoutineSubject,
+    OrderSubject.name: OrderSubject,
 }
 """All subjects, by name."""
 MUTANTS = {mutant.name: mutant for mutant in virtual_mutants()}

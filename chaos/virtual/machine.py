@@ -84,6 +84,9 @@ class Machine:
         self._loops: list[IncarnationLoop] = []
         self.on_woke: Callable[[], object] | None = None
         self.lives = 0
+        self.takes_calls = True
+        """Whether its application makes new calls. A web server stops them before its host."""
+        self.open_calls = 0
         self.resumed_at = float("-inf")
         """When a process here last resumed. The pause has delayed its callers' deadlines."""
         self.paused_s = 0.0

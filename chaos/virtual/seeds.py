@@ -26,6 +26,7 @@ from quorate.chaos.virtual.garbage import collected_once
 from quorate.chaos.virtual.liveness import configuration as liveness
 from quorate.chaos.virtual.mixed.configuration import MIXED, draw_configuration, draw_options
 from quorate.chaos.virtual.options import SECONDS, Options
+from quorate.chaos.virtual.order.subject import ORDER
 from quorate.chaos.virtual.overload import configuration as overload
 from quorate.chaos.virtual.routine import subject as routine
 from quorate.chaos.virtual.run import Report, Run
@@ -85,7 +86,7 @@ class BatchOptions:
                 more = {"hosts": hosts} | more
                 kinds = possible(kinds, hosts)
             more.setdefault("kinds", kinds)
-            options = draw(seed, (subject,), **more)
+            options = draw(seed, (subject, ORDER) if subject == "agents" else (subject,), **more)
         if partitions.PARTITIONS in options.subjects:
             options = partitions.extended(options)
         planned = [one for name in options.subjects for one in subject_of(name).planned(options)]

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from quorate.chaos.virtual.agents.clients import STOP_REASON
 from quorate.chaos.virtual.agents.history import AgentCall, Record, TurnRow
 from quorate.chaos.virtual.agents.observers import IncarnationRow, Observer
+from quorate.chaos.virtual.order.workload import PREFIX
 
 
 def evaluate(record: Record, observer: Observer) -> list[str]:
@@ -219,7 +220,7 @@ def ends_have_reasons(record: Record, observer: Observer) -> Iterator[str]:
     A call that said `not_applied` is no reason.
     """
     for row in observer.lives.values():
-        if row.ended is not None and not _reason(record, row):
+        if row.ended is not None and not row.name.startswith(PREFIX) and not _reason(record, row):
             yield (
                 f"incarnation {row.life} of {row.name} ended at {row.ended:.4f} "
                 f"for an unexpected reason: {row.reason!r}"

@@ -7,13 +7,13 @@ has its own event loop.
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Generator, Mapping
+from collections.abc import Awaitable, Callable, Generator
 from typing import TypeVar
 
 import quorate
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
-from quorate.chaos.virtual.routine.workload import AGENTS, Application
+from quorate.chaos.virtual.routine.workload import AGENTS
 
 T = TypeVar("T")
 Procedure = Generator[None, None, None]
@@ -27,8 +27,8 @@ REBALANCE_S = 16.0
 class RoutineOperator:
     """Has one procedure for each of the `OPERATIONS`. Any error of a call is a violation."""
 
-    def __init__(self, nemesis: Nemesis, applications: Mapping[str, Application]) -> None:
-        self._nemesis, self._world, self._applications = nemesis, nemesis.world, applications
+    def __init__(self, nemesis: Nemesis) -> None:
+        self._nemesis, self._world = nemesis, nemesis.world
 
     def perform(self, operation: str, rng: random.Random) -> Procedure:
         """Perform an operation on a random host, and wait until the cluster is healthy."""
@@ -62,8 +62,8 @@ class RoutineOperator:
         return rng.choice([other for other in self._world.running() if other is not machine])
 
     def _stop_calls(self, machine: Machine) -> Procedure:
-        self._applications[machine.id].is_serving = False
-        while self._applications[machine.id].open_calls:
+        machine.takes_calls = False
+        while machine.open_calls:
             yield
 
     def _stop(self, machine: Machine, rng: random.Random) -> Procedure:
@@ -74,7 +74,7 @@ class RoutineOperator:
         self._nemesis.out.discard(machine.id)
 
     def _wait_serving(self, machine: Machine) -> Procedure:
-        while not self._applications[machine.id].is_serving:
+        while not machine.takes_calls:
             yield
 
     def _restart(self, machine: Machine, rng: random.Random) -> Procedure:

@@ -13,6 +13,7 @@ from quorate.chaos.virtual.liveness.configuration import default_weather
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis, plan
 from quorate.chaos.virtual.options import Options
+from quorate.chaos.virtual.order.subject import ORDER
 from quorate.chaos.virtual.routine.bursts import BURSTS
 from quorate.chaos.virtual.routine.operations import (
     ON_ONE_HOST,
@@ -54,7 +55,7 @@ def draw_options(seed: int, *, hosts: int | None = None) -> Options:
     possible = [kind for kind in ("restart", *OPERATIONS) if hosts > 1 or kind in ON_ONE_HOST]
     return Options(
         seed,
-        (ROUTINE,),
+        (ROUTINE, ORDER),
         faults=plan(seed, possible, OPERATIONS_PER_S, SECONDS),
         seconds=SECONDS,
         hosts=hosts,
@@ -85,7 +86,7 @@ class RoutineSubject(Subject):
         self._has_agents = self._is_calm = False
 
     def on_process(self, machine: Machine) -> None:
-        self._applications[machine.id] = Application(machine.live_host, self._ledger, self._rng)
+        self._applications[machine.id] = Application(machine, self._ledger, self._rng)
         machine.spawn(self._applications[machine.id].work())
 
     def begin(self) -> None:
@@ -106,13 +107,13 @@ class RoutineSubject(Subject):
     def _plan_call(self) -> None:
         if self._is_calm:
             return
-        serving = [host for host, app in self._applications.items() if app.is_serving]
+        serving = [host for host, machine in self.world.machines.items() if machine.takes_calls]
         if serving:
             self._calls += 1
             host, kind = self._rng.choice(serving), self._rng.choice(KINDS)
             if self._calls % CALLS_PER_BURST == 0:
                 kind = self._rng.choice(BURSTS)
-            self._applications[host].open_calls += 1
+            self.world.machines[host].open_calls += 1
             self.world.machines[host].spawn(self._call(host, f"{kind} {self._calls}", kind))
         self.world.queue.after(self._rng.expovariate(CALLS_PER_S), self._plan_call)
 
@@ -121,10 +122,10 @@ class RoutineSubject(Subject):
             await self._applications[host].call(name, kind)
         except quorate.QuorateError as error:
             self.world.find(f"{name} on {host} failed: {type(error).__name__}: {error}")
-        self._applications[host].open_calls -= 1
+        self.world.machines[host].open_calls -= 1
 
     def _request(self, operation: str, nemesis: Nemesis, rng: random.Random) -> None:
-        operator = RoutineOperator(nemesis, self._applications)
+        operator = RoutineOperator(nemesis)
         self._procedures.append((operation, operator.perform(operation, rng)))
 
     def look(self) -> None:

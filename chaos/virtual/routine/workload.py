@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 import quorate
+from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.routine.bursts import BURSTS, SERVICES_S, send_burst
 from quorate.chaos.virtual.world import World
 from quorate.hosts.agents.runs.child_links import LINKS_VERSION
@@ -125,19 +126,18 @@ def agent_class(ledger: Ledger) -> Any:
 class Application:
     """The workers and the callers of one host."""
 
-    def __init__(self, host: quorate.Host, ledger: Ledger, rng: random.Random) -> None:
-        self._host, self._ledger, self._rng = host, ledger, rng
+    def __init__(self, machine: Machine, ledger: Ledger, rng: random.Random) -> None:
+        self._machine = machine
+        self._host, self._ledger, self._rng = machine.live_host, ledger, rng
         self._shop = agent_class(ledger)
-        self.is_serving = False
-        """Whether it makes new calls. A web server stops them before it stops its host."""
-        self.open_calls = 0
+        machine.takes_calls = False
 
     async def work(self) -> None:
         """Handle jobs and the messages of a consumer group until the host stops."""
         host, work = self._host, self._ledger.work
         host.agents.register(self._shop)
         await host.agents.ready(30)
-        self.is_serving = True
+        self._machine.takes_calls = True
         watches = [
             host.topic("events").watch("*", group="workers", after=0)
             for _ in range(HANDLERS_PER_HOST)

@@ -5,7 +5,10 @@ from __future__ import annotations
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
+from quorate.chaos.virtual.seeds import BatchOptions
 from tests.amounts import seed_batches
+
+BATCH = BatchOptions(("agents",))
 
 
 def run(seed: int) -> Report:
@@ -18,7 +21,7 @@ def test_a_host_that_stops_during_a_move_does_not_cancel_the_caller() -> None:
 
 @seed_batches(2, soak=1000)
 def test_every_seed_holds(seeds: range) -> None:
-    reports = [run(seed) for seed in seeds]
+    reports = [BATCH.run(BATCH.options(seed)) for seed in seeds]
     wrong = {report.seed: report.findings[:2] for report in reports if report.verdict != "held"}
     # Calls need a majority, which the faults of a rare seed take away for the whole run.
     assert len(wrong) <= len(seeds) // 500, wrong

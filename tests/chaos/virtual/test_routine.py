@@ -19,9 +19,14 @@ BATCH = BatchOptions(("routine",))
 SEEDS = range(30 if os.environ.get("QUORATE_SOAK") else 1)
 
 
+def without_order(options):
+    """Leave out the messages of the subject `order`, which would shift a pinned seed."""
+    return replace(options, subjects=("routine",))
+
+
 def short_run(*operations, hosts=3):
     faults = tuple(FaultSpec(8.0, operation, 1) for operation in operations)
-    return replace(draw_options(1, hosts=hosts), faults=faults, seconds=16.0)
+    return replace(without_order(draw_options(1, hosts=hosts)), faults=faults, seconds=16.0)
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
@@ -30,6 +35,7 @@ def test_a_seed_holds(seed, hosts):
     report = BATCH.run(draw_options(seed, hosts=hosts))
     assert report.verdict == "held", report.findings
     assert report.counts["operations"] >= 3
+    assert report.counts["ordered"] >= 50
 
 
 @pytest.mark.parametrize(
@@ -44,7 +50,7 @@ def test_a_seed_holds(seed, hosts):
     ],
 )
 def test_a_seed_that_found_a_fault_holds(seed, seconds):
-    options = BATCH.options(seed)
+    options = without_order(BATCH.options(seed))
     faults = tuple(fault for fault in options.faults if fault.at_s < seconds)
     report = BATCH.run(replace(options, faults=faults, seconds=seconds))
     assert report.verdict == "held", report.findings
@@ -60,12 +66,12 @@ def test_the_seeds_draw_every_operation_and_learners():
 
 def test_a_drain_that_cancels_steps_is_found():
     batch = replace(BATCH, plant="drain-cancels-steps")
-    assert "was cancelled" in batch.run(batch.options(0)).findings[0]
+    assert "was cancelled" in batch.run(without_order(batch.options(0))).findings[0]
 
 
 def test_a_job_without_a_grace_period_is_found(monkeypatch):
     monkeypatch.setattr(Worker, "grace_s", 0.0)
-    reports = (BATCH.run(draw_options(seed, hosts=1)) for seed in range(8))
+    reports = (BATCH.run(without_order(draw_options(seed, hosts=1))) for seed in range(8))
     finding = next(report.findings[0] for report in reports if report.findings)
     assert finding.startswith("job") and "was cancelled" in finding
 
