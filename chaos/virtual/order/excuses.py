@@ -7,16 +7,17 @@ from typing import Any
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.order.checker import QUEUED, STORED, UNSTORED, OrderChecker
+from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.tell_queues import PendingTell, TellQueues
-from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
+from quorate.hosts.model.message import Message
 
 
 def probes(checker: OrderChecker) -> tuple[Change, ...]:
     """Return the patches that report those faults to the checker."""
     attempt = TellQueues._attempt
-    run = DurableMessages._run
+    take = DurableMessages.take_earlier
     confirm = MessageRouter.confirm_arrival
 
     def attempt_watched(queues: TellQueues, tell: PendingTell, options: dict[str, Any]) -> None:
@@ -30,11 +31,14 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
             excuse(None)
             tell.attempt.add_done_callback(excuse)  # for the tells that are queued meanwhile
 
-    async def run_watched(messages: DurableMessages, delivery: Delivery, agent: Any) -> None:
-        # After a failover, a tell has a guard because it may have been tried on the lost host.
-        if delivery.undelivered or delivery.suspect or delivery.guard:
-            checker.excuse(delivery.name, (STORED,))
-        await run(messages, delivery, agent)
+    def take_watched(messages: DurableMessages, activation: Activation, later: Message) -> object:
+        earlier = take(messages, activation, later)
+        for key in messages.schedule.keys(activation.name):
+            tell = messages.schedule.get(activation.name, key)
+            # After a failover, a tell is suspect because it may have been tried on the lost host.
+            if tell.undelivered or tell.suspect or tell.guard:
+                checker.excuse(activation.name, (STORED,))
+        return earlier
 
     async def confirm_watched(router: MessageRouter, target: str) -> object:
         is_confirmed: object = await confirm(router, target)
@@ -44,6 +48,6 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
 
     return (
         (TellQueues, "_attempt", attempt_watched),
-        (DurableMessages, "_run", run_watched),
+        (DurableMessages, "take_earlier", take_watched),
         (MessageRouter, "confirm_arrival", confirm_watched),
     )

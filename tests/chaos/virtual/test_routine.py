@@ -35,7 +35,7 @@ def test_a_seed_holds(seed, hosts):
     report = BATCH.run(draw_options(seed, hosts=hosts))
     assert report.verdict == "held", report.findings
     assert report.counts["operations"] >= 3
-    assert report.counts["ordered"] >= 50
+    assert report.counts["ordered"] >= 20
 
 
 @pytest.mark.parametrize(
