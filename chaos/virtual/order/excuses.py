@@ -18,7 +18,7 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
     """Return the patches that report those faults to the checker."""
     attempt = TellQueues._attempt
     take = DurableMessages.take_earlier
-    confirm = MessageRouter.confirm_arrival
+    confirm: Any = MessageRouter.confirm_arrival
 
     def attempt_watched(queues: TellQueues, tell: PendingTell, options: dict[str, Any]) -> None:
         def excuse(_: object) -> None:
@@ -41,7 +41,7 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
         return earlier
 
     async def confirm_watched(router: MessageRouter, target: str) -> object:
-        is_confirmed: object = await confirm(router, target)
+        is_confirmed = await confirm(router, target)
         if is_confirmed is False:  # the route did not answer in time
             checker.excuse(target, UNSTORED)
         return is_confirmed

@@ -96,7 +96,7 @@ class Party(Agent):
             while True:
                 await asyncio.sleep(0.2)
                 if not self.fence.holds:
-                    self.senders.send(self.agents, self.name, QUEUED)
+                    self._send_as_task(QUEUED)
 
     async def send(self, *, stops: bool = False) -> None:
         await self.state.put("key", 0, consistency="strong")
@@ -111,4 +111,9 @@ class Party(Agent):
     async def _send_soon(self) -> None:
         await asyncio.sleep(self.senders.rng.choice((0.0, 0.005, 0.02)))
         with suppress(QuorateError):
-            self.senders.send(self.agents, self.name)
+            self._send_as_task(UNSTORED)
+
+    def _send_as_task(self, kinds: tuple[str, ...]) -> None:
+        """Send unless the host is about to stop, because it would not wait for a task."""
+        if self.senders.checker.world.machines[self.host_id].takes_calls:
+            self.senders.send(self.agents, self.name, kinds)

@@ -22,7 +22,7 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "lease-ignored": (3, ("after it had acted under", "lease had ended")),
     "commit-unfenced": (24, ("its current epoch is",)),
     "timer-unfenced": (3, ("lease had ended", "had reassigned the agent to")),
-    "message-unfenced": (173, ("from superseded sender",)),
+    "message-unfenced": (177, ("from superseded sender",)),
     "reply-before-commit": (2, ("is not in its strong state",)),
     "tell-escapes-lost-turn": (0, ("rests on the lost write",)),
     "old-cache-served": (0, ("but its state machine has",)),
