@@ -8,6 +8,7 @@ from typing import Any
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.order.checker import QUEUED, STORED, UNSTORED, OrderChecker
 from quorate.hosts.agents.activation.activation import Activation
+from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.tell_queues import PendingTell, TellQueues
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
@@ -18,7 +19,7 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
     """Return the patches that report those faults to the checker."""
     attempt = TellQueues._attempt
     take = DurableMessages.take_earlier
-    confirm: Any = MessageRouter.confirm_arrival
+    confirm = MessageRouter.confirm_arrival
 
     def attempt_watched(queues: TellQueues, tell: PendingTell, options: dict[str, Any]) -> None:
         def excuse(_: object) -> None:
@@ -40,11 +41,11 @@ def probes(checker: OrderChecker) -> tuple[Change, ...]:
                 checker.excuse(activation.name, (STORED,))
         return earlier
 
-    async def confirm_watched(router: MessageRouter, target: str) -> object:
-        is_confirmed = await confirm(router, target)
-        if is_confirmed is False:  # the route did not answer in time
+    async def confirm_watched(router: MessageRouter, target: str, **options: bool) -> None:
+        until = router._clock() + FLUSH_TIMEOUT_S
+        await confirm(router, target, **options)
+        if router._clock() >= until or not router._can_route(target):
             checker.excuse(target, UNSTORED)
-        return is_confirmed
 
     return (
         (TellQueues, "_attempt", attempt_watched),
