@@ -149,7 +149,7 @@ class AgentComponents:
             take_stored_tell=lambda agent, message: self.durable_messages.take_earlier(
                 agent, message
             ),
-            before_stop=lambda activation: self.calls.guaranteed.before_stop(activation),
+            wait_for_arrival=lambda name, to: self.calls.guaranteed.wait_for_arrival(name, to),
             on_extended=lambda agent, ask, wait_s: self.deadlines.tell_terms(agent, ask, wait_s),
             stand_in=lambda record: self.minority.activation_for(record),
         )

@@ -52,8 +52,9 @@ class AgentShutdown:
         self._gate.is_closed = True
         await self._wait_while(lambda: bool(self._gate.running), until)
         tells = self.parts.calls.guaranteed  # they wait in this host's memory
-        await self._wait_while(lambda: bool(tells.statistics()["unacknowledged"]), until)
+        await self._wait_while(tells.has_unacknowledged, until)
         await self._finish_mailboxes(until)
+        await self._wait_while(tells.has_unacknowledged, until)  # those of the last turns
         await self.parts.local_runs.interrupt(list(self._gate.running), "its host stopped")
         await self._wait_while(self.parts.calls.router.has_backlog, until)
         if self.parts.calls.router.has_backlog():

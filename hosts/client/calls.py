@@ -19,6 +19,7 @@ from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
+from quorate.hosts.agents.activation.priority_mailbox import rank_in
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
@@ -157,7 +158,7 @@ class RemoteCalls:
         call = target, method, args, kwargs, options
         if is_repeated(options):
             return self._retries.ask(target, method, args, kwargs, options)
-        self._queues.send_ahead("", target)
+        self._queues.send_ahead("", target, rank_in(options))
         return self._ask(call)
 
     def _ask(self, call: Call) -> RemoteAsk:
@@ -170,7 +171,7 @@ class RemoteCalls:
     def ask_pieces(self, *call: *Call) -> RemoteStreamAsk:
         options = call[4] or {}
         wait_s = options.get("timeout", self._link.timeout_s)
-        self._queues.send_ahead("", call[0])
+        self._queues.send_ahead("", call[0], rank_in(call[4]))
         sent = self._send("agents.stream", call, wait_s, lasts=True)
         return RemoteStreamAsk(*sent, options[STREAM], wait_s)
 
@@ -224,7 +225,7 @@ class RemoteCalls:
         self._link.own_loop.call(partial(self._tell if once else self._hold, call))
 
     def _tell(self, call: Call) -> None:
-        self._queues.send_ahead("", call[0])
+        self._queues.send_ahead("", call[0], rank_in(call[4]))
         self._follow(self._send("agents.tell", call, TELL_KEPT_S, lasts=True)[0].answer)
 
     def _release(self, size_bytes: int) -> None:

@@ -36,6 +36,6 @@ class ActivationProtocol(Protocol):
         """The binding: an `AgentRecord`."""
         ...
 
-    def take(self, record: Any) -> None:
+    def adopt_binding(self, record: Any) -> None:
         """Adopt a later binding to this host."""
         ...

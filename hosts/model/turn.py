@@ -86,8 +86,8 @@ class Turn:
     """The shared commit that was pending when this turn closed. Its tasks' reads wait for it."""
     # Subscripted factories would slow every turn.
     marks: list[Mark] = field(default_factory=list)
-    before_commit: dict[str, Callable[[], Awaitable[object]]] | None = None
-    """Agent -> waits until earlier messages to it have arrived, because the commit tells it."""
+    recipients: dict[str, None] | None = None
+    """The agents to which its commit sends a stored tell."""
     on_closed: list[Callable[[], object]] = field(default_factory=list)
     """Called when the turn is over, however it ended."""
     phase: Phase = PREPARING

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from quorate.core import tracing
+from quorate.core.acting_instance import acting_instance
 from quorate.core.background_calls import begin_background, end_background
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
@@ -31,6 +32,7 @@ Handle = Callable[[Row], Awaitable[object]]
 
 async def _call(handle: Handle, row: Row) -> BaseException | None:
     """Run a handler. Return an error that is not an `Exception`, such as `GeneratorExit`."""
+    acting_instance.set(None)  # a message is fenced by its claim, whoever started the worker
     try:
         await handle(row)
     except (Exception, asyncio.CancelledError, KeyboardInterrupt, SystemExit):

@@ -100,6 +100,10 @@ class ActivationHost(MailboxHost, Protocol):
         """Start the turn of a `@shared` method, beside whatever runs."""
         ...
 
+    async def wait_for_arrival(self, sender: str, targets: Collection[str], /) -> None:
+        """Wait until an agent's earlier messages to these agents are in their mailboxes."""
+        ...
+
     def on_started(self, activation: Activation, /) -> None:
         """Called when the activation is ready for messages."""
         ...
@@ -165,6 +169,7 @@ class Activation:
     """Runs the message loop, and so every exclusive turn."""
     wake_up: asyncio.Future[None] | None = None
     """What the message loop waits for while it cannot take a message."""
+    _was_replaced: bool = False
     stop_reason: str | None = None
     """Set once the agent has asked to stop after its current turn."""
 
@@ -201,6 +206,9 @@ class Activation:
     def host_id(self) -> str:
         return self.host.context.host_id
 
+    # An activation that `holds` may act now. One that does not may wait for the lease, unless it
+    # `is_fenced`. Only one that `is_replaced` is also refused writes outside its own state.
+
     @property
     def holds(self) -> bool:
         """Whether this activation may assume that it is the agent's current one."""
@@ -218,6 +226,13 @@ class Activation:
     @property
     def is_replaced(self) -> bool:
         """Whether this host knows that another instance has taken its place, or is about to."""
+        group = self.host.context.group
+        # Another thread cannot read the bindings, and neither can a host that has stopped.
+        if not self._was_replaced and group.own_loop.is_current and not group.stopped:
+            self._was_replaced = self._has_successor()
+        return self._was_replaced
+
+    def _has_successor(self) -> bool:
         if self.status in TAKES or self.anonymous or (self.degraded and not self.read_only):
             return False
         record = self.host.context.group.machine.agent(self.name)
@@ -275,6 +290,7 @@ class Activation:
         self.status = next_status(self.status, happening)
         if not self.alive:
             resolve(self._move_decided)
+            self._was_replaced = self.is_replaced  # for its threads
         self.outbox.drain()
 
     def advance_move(self, phase: MovePhase) -> None:
@@ -292,7 +308,7 @@ class Activation:
             resolve(self._move_decided)
             self.nudge()
 
-    def take(self, record: AgentRecord) -> None:
+    def adopt_binding(self, record: AgentRecord) -> None:
         """Adopt a changed binding that still names this host and the same lease."""
         self.record = record
         self.epoch = record.epoch
@@ -418,12 +434,12 @@ class Activation:
                 "majority; the turn was rolled back"
             )
         until = await self.wait_for_ownership(turn)
-        if turn.before_commit is not None:
-            for wait_for_arrival in turn.before_commit.values():
-                await wait_for_arrival()
-            await self.wait_for_ownership(turn)
         buffer = self.state.begin(turn)
         turn.advance(COMMITTING)
+        if turn.recipients is not None:
+            buffer.done = True  # the turn's tasks can add nothing while it waits
+            await self.host.wait_for_arrival(self.name, turn.recipients)
+            until = await self.wait_for_ownership(turn)
         began = self.host.now()
         await buffer.commit(until if until < latest else latest, turn.marks)
         turn.advance(COMMITTED)
@@ -464,7 +480,8 @@ class Activation:
 
     def interrupt(self, turn: Turn, why: str) -> None:
         """Interrupt and roll back a turn that took too long, and notify its caller."""
-        turn.until, turn.interrupted_at = 0.0, self.host.now()
+        turn.until = 0.0
+        turn.interrupted_at = self.host.now()
         if self.turn is not turn or self.loop_task is None:
             return
         text = f"agent {self.name!r}, {turn.message.method}: {why}"
@@ -511,14 +528,15 @@ class Activation:
             text = f"agent {self.name!r}, {turn.message.method}: {why}; the {what} was rolled back"
             self._stop(turn, Fenced(f"{text}: call again"))
 
-    def exclusive_turns(self) -> tuple[Turn | None, ...]:
-        """Return `turn` and the turns that wait for a shared commit."""
-        return self.turn, *(self.sharing.pending.outcomes if self.sharing.pending else ())
+    def exclusive_turns(self) -> list[Turn]:
+        """Return the turn that runs, and those that wait for a shared commit."""
+        running = [self.turn] if self.turn else []
+        return [*running, *(self.sharing.pending.outcomes if self.sharing.pending else ())]
 
     def turn_of(self, message: Message) -> Turn | None:
         """Return the turn that is handling a message, if any."""
         for turn in self.exclusive_turns():
-            if turn is not None and turn.message is message:
+            if turn.message is message:
                 return turn
         return message.shared_turn if message.shared_turn in self.shared_turns else None
 

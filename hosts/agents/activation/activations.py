@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -73,7 +73,6 @@ class Activations:
     `on_dead` records an unhandled tell. `reroute(name, message)` sends back
     a message that did not start here. `on_failed(activation, error)` reports a failed
     activation. `on_rebound(activation, record)` reports a later binding to any host.
-    `before_stop` lets the messages of an agent that stops itself reach its watchers.
     `stand_in(record)` returns the temporary instance to use without a majority. For the others,
     see `ActivationHost`.
     """
@@ -94,7 +93,7 @@ class Activations:
     on_rebound: Callable[[Activation, AgentRecord], None]
     on_asked: Callable[[Activation, Message], bool]
     take_stored_tell: Callable[[Activation, Message], Message | None]
-    before_stop: Callable[[Activation], Awaitable[None]]
+    wait_for_arrival: Callable[[str, Collection[str]], Awaitable[None]]
     on_extended: Callable[[Activation, Message, float], None]
     stand_in: Callable[[AgentRecord], Activation | None]
 
@@ -267,7 +266,7 @@ class Activations:
             if activation is None:
                 self._activate_if_wanted(record)
             elif activation.life == record.life and (mine or activation.epoch == record.epoch):
-                activation.take(record)
+                activation.adopt_binding(record)
             elif activation.epoch < record.epoch:
                 self.on_rebound(activation, record)
                 self._activate_if_wanted(record)
@@ -348,7 +347,9 @@ class Activations:
         self._spawn(self._stop_itself(activation, reason))
 
     async def _stop_itself(self, activation: Activation, reason: str) -> None:
-        await self.before_stop(activation)
+        # Their `on_down` notices travel through the Raft group, and could overtake its messages.
+        watchers = self.context.group.machine.watchers_of(activation.name)
+        await self.wait_for_arrival(activation.name, watchers)
         await self._stop_binding(activation, reason)
 
     def lose(self, activation: Activation, happening: LifecycleEvent = LifecycleEvent.LOST) -> None:

@@ -53,21 +53,25 @@ def _is_follower(message: Message) -> bool:
     return FOLLOWS in (message.options or ())
 
 
-def with_background_last(messages: list[Message]) -> list[Message]:
-    """Let other senders pass the background asks, except for the first, which would starve."""
+def with_backlog_last(messages: list[Message]) -> list[Message]:
+    """Let other senders pass background asks, and guaranteed tells that were sent ahead.
+
+    The first of them keeps its place, because they would otherwise starve.
+    """
     ahead: list[Message] = []
     behind: list[Message] = []
     delayed: set[str] = set()
     is_past_first = False
     for message in messages:
         senders = _senders_of(message)
-        if (message.until and is_past_first) or not delayed.isdisjoint(senders):
+        can_wait = bool(message.until) or _is_follower(message)
+        if (can_wait and is_past_first) or not delayed.isdisjoint(senders):
             delayed.update(senders)
             if message.sender is not None and message.sender.name:
                 delayed.add(ANY_AGENT)
             behind.append(message)
         else:
-            is_past_first = is_past_first or bool(message.until)
+            is_past_first = is_past_first or can_wait
             ahead.append(message)
     return ahead + behind
 
@@ -128,6 +132,7 @@ class Mailbox:
 
     __slots__ = (
         "_followers",
+        "_has_newcomers",
         "_overflow_bytes",
         "_owner",
         "_recount_at",
@@ -147,6 +152,8 @@ class Mailbox:
         self._followers = 0
         """The guaranteed tells that are here only to stay ahead of a later message. They would
         otherwise wait at their sender, so they take no room in a bounded mailbox."""
+        self._has_newcomers = False
+        """Whether another message has arrived behind such tells, which it may be able to pass."""
         self._recount_at = 0.0
         self._was_full = False
         """Whether a message has found the mailbox full since it was last empty."""
@@ -182,12 +189,16 @@ class Mailbox:
             self.queue = PriorityMailbox(self.queue)  # until the mailbox is next empty
         self.queue.append(message)
         self._overflow_bytes += overflow_bytes
-        if message.options is not None:
-            self._followers += FOLLOWS in message.options
+        if message.options is not None and FOLLOWS in message.options:
+            self._followers += 1
+        elif self._followers:
+            self._has_newcomers = True
         return True
 
     def pop(self, now: float) -> Message:
         """Remove and return the next message. It has ended if its turn has come too late."""
+        if self._has_newcomers and now >= self._recount_at:
+            self._reorder(list(self.queue), now)
         message = self.queue.popleft()
         if message.options is not None and BEHIND in message.options and not message.ended:
             earlier = self._owner.host.take_stored_tell(self._owner, message)
@@ -209,7 +220,10 @@ class Mailbox:
 
     def remove(self, message: Message) -> None:
         """Remove a message ahead of its turn."""
-        self.queue.remove(message)
+        if type(self.queue) is deque and self.queue[-1] is message:  # a search would be slow
+            self.queue.pop()
+        else:
+            self.queue.remove(message)
         self._release(message)
 
     def take_all(self) -> list[Message]:
@@ -347,15 +361,19 @@ class Mailbox:
         return message.size_bytes()
 
     def _recount(self, now: float) -> None:
-        """Drop the asks that were given up and let background asks yield, unless just done."""
+        """Drop the asks that were given up and let other senders pass a backlog, unless just done."""
         if now < self._recount_at:
             return
+        self._reorder([m for m in list(self.queue) if not (m.ended or self.expire(m, now))], now)
+
+    def _reorder(self, waiting: list[Message], now: float) -> None:
+        """Make `waiting` the contents of the mailbox, with the backlog last."""
         self._recount_at = now + RECOUNT_PER_MESSAGE_S * len(self.queue)
-        waiting = [m for m in list(self.queue) if not (m.ended or self.expire(m, now))]
-        waiting = with_background_last(waiting)
+        waiting = with_backlog_last(waiting)
         self.queue.clear()
         for message in waiting:
             self.queue.append(message)
+        self._has_newcomers = False
         self._followers = sum(map(_is_follower, waiting))
         self._overflow_bytes = sum(message.size_bytes() for message in waiting[self.capacity :])
 

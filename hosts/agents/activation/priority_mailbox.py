@@ -9,18 +9,23 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Iterable, Iterator
-from typing import Final
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
 
 from quorate.hosts.model.message import Message
 
 IN_A_ROW: Final = 8
 RANKS: Final = {"high": 0, "normal": 1, "low": 2}
+NORMAL: Final = RANKS["normal"]
+
+
+def rank_in(options: Mapping[str, Any] | None) -> int:
+    """Return the priority in a message's options as a number. The lowest is served first."""
+    return RANKS.get(options.get("priority", "normal"), NORMAL) if options else NORMAL
 
 
 def rank_of(message: Message) -> int:
-    """Return a message's priority as a number. The lowest is served first."""
-    return RANKS.get(message.options.get("priority", "normal"), 1) if message.options else 1
+    return rank_in(message.options) if message.options else NORMAL
 
 
 class PriorityMailbox(deque[Message]):
@@ -56,9 +61,10 @@ class PriorityMailbox(deque[Message]):
         return self._ranks[chosen].popleft()[1]
 
     def remove(self, message: Message) -> None:
-        for entry in (row := self._ranks[rank_of(message)]):
-            if entry[1] is message:
-                row.remove(entry)
+        row = self._ranks[rank_of(message)]
+        for from_end, (_, waiting) in enumerate(reversed(row), start=1):
+            if waiting is message:
+                del row[-from_end]
                 return
         raise ValueError("the message is not in the mailbox")
 

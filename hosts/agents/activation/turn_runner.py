@@ -293,7 +293,9 @@ async def run_method(
         activation.state.once().keep(request_id, value, turn)
     if turn.buffer is not None or turn.marks:
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
-        if not ((has_waited or activation.mailbox.queue) and await activation.sharing.join(turn)):
+        is_busy = has_waited or activation.mailbox.queue
+        has_joined = is_busy and await activation.sharing.join(turn)
+        if not has_joined:
             await activation.commit(turn)
     elif not activation.holds:  # another activation may have made the result stale
         await activation.wait_for_ownership(turn)

@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 S = TypeVar("S", bound=OutgoingMessage)
-LEFT_KEPT: Final = 4096
+MOVED_SENDERS_MAX: Final = 4096
 
 
 class Calls:
@@ -84,11 +84,11 @@ class Calls:
         """The number of asks that wait for a reply."""
         self.asks_max = context.settings.calls_pending_max
         self.latency = Histogram()
-        self._left: dict[tuple[str, int], int] = {}
+        self._next_epochs: dict[tuple[str, int], int] = {}
         """(agent, epoch) that moved away from this host -> the epoch of its next placement."""
         self._notices: dict[tuple[int, str], str] = {}
         """(ask, host) -> where that host forwarded it, until the notices of earlier hops arrive."""
-        self._burst: dict[str, int] = {}
+        self._promised_tells: dict[str, int] = {}
         """Local agent -> the tells that were held for it in this iteration of the event loop."""
         self._stopped: QuorateError | None = None
         self._counts = dict.fromkeys(("at_once", "moved", "late"), 0)
@@ -329,11 +329,13 @@ class Calls:
         if message.future is not None:
             sender.sharing.hurry()
             message.future.add_done_callback(retrieve_error)  # a lost turn does not await it
-        elif (cls := self._methods.class_of(message.target)) is None or cls.limits_mailbox:
-            # Only a tell that is sent at once can respect the limit, so the sender stops sharing.
-            sender.sharing.is_off |= cls is not None and turn.commit_ahead is not None
-            sender.sharing.hurry()
-            self._promise_room(message)
+        else:
+            receiver_class = self._methods.class_of(message.target)
+            if receiver_class is None or receiver_class.limits_mailbox:
+                if receiver_class is not None and turn.commit_ahead is not None:
+                    sender.sharing.is_off = True  # only a tell that leaves at once sees the limit
+                sender.sharing.hurry()
+                self._promise_room(message)
         message.was_held = True
         sender.outbox.put(turn, partial(self._release, message))
         return True
@@ -342,15 +344,17 @@ class Calls:
         """Let a held tell exceed the mailbox. Raises `MailboxFull` if an empty one had no room."""
         target = message.target
         if (receiver := self._live.get(target)) is not None:
-            self._burst[target] = self._burst.get(target, 0) + 1
-            self._loop.call_soon(self._burst.clear)
-            if self._burst[target] > (capacity := receiver.mailbox.capacity):
+            self._promised_tells[target] = self._promised_tells.get(target, 0) + 1
+            self._loop.call_soon(self._promised_tells.clear)
+            if self._promised_tells[target] > (capacity := receiver.mailbox.capacity):
                 raise receiver.mailbox.refuse(f"{capacity} more about to arrive")
         message.options = {**(message.options or {}), HELD: True}
 
     def _release(self, message: OutgoingMessage, error: QuorateError | None) -> None:
         """Send a message that leaves the outbox, or fail it."""
-        if error := copy(self._stopped) or error:
+        if self._stopped is not None:
+            error = copy(self._stopped)
+        if error is not None:
             if message.kind == "tell":
                 self._on_dead(message.target, message, str(error))
             message.fail(error)
@@ -407,7 +411,7 @@ class Calls:
         self._counts["moved"] += 1
         sender = Sender(self._host_id, tell.sender_name, tell.sender_epoch)
         if epoch == wire.SENDER_IS_OVER:
-            present = self._left.get((sender.name, sender.epoch))
+            present = self._next_epochs.get((sender.name, sender.epoch))
             if present is None:
                 why = f"it was sent by a replaced activation of agent {sender.name!r}"
                 self._on_dead(tell.target, Message("tell", tell.method, sender=sender), why)
@@ -423,7 +427,7 @@ class Calls:
 
     def on_left(self, name: str, epoch: int, next_epoch: int) -> None:
         """Record that an agent moved away, so that the messages it sent earlier stay valid."""
-        self._left[name, epoch] = next_epoch
+        self._next_epochs[name, epoch] = next_epoch
 
     def on_at(self, peer: str, id_: int, host: str) -> None:
         """Record that an ask was forwarded to `host`. Different hosts report in any order."""
@@ -471,8 +475,8 @@ class Calls:
         self.guaranteed.sweep()
         self.breakers.sweep(self.now())
         self._notices = {hop: to for hop, to in self._notices.items() if hop[0] in self._pending}
-        while len(self._left) > LEFT_KEPT:
-            del self._left[next(iter(self._left))]
+        while len(self._next_epochs) > MOVED_SENDERS_MAX:
+            del self._next_epochs[next(iter(self._next_epochs))]
 
     # --- shutdown ---------------------------------------------------------------------------------
 

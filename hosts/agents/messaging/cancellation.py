@@ -120,7 +120,7 @@ def end_asks(activation: Activation) -> None:
     """Fail this host's asks to a local agent at shutdown, when deadlines no longer fire."""
     what = f"agent {activation.name!r}"
     for turn in (*activation.exclusive_turns(), *activation.shared_turns):
-        if turn is not None and turn.message.future is not None:
+        if turn.message.future is not None:
             turn.message.fail(
                 OutcomeUnknown(f"{what}: the host stopped while the call was being handled")
             )

@@ -9,6 +9,7 @@ guaranteed tells wait in this host's memory, and are resent until the agent ackn
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -32,7 +33,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.activation.outbox import FENCED
-from quorate.hosts.agents.activation.priority_mailbox import RANKS, rank_of
+from quorate.hosts.agents.activation.priority_mailbox import NORMAL, rank_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, split_type_info
@@ -224,8 +225,8 @@ class GuaranteedSender:
                 retry_after=FULL_RETRY_AFTER_S,
             )
         holder.state.begin(turn).tell(key, data)
-        turn.before_commit = turn.before_commit or {}
-        turn.before_commit[target] = partial(self._wait_for_arrival, holder.name, target)
+        turn.recipients = turn.recipients or {}
+        turn.recipients[target] = None
         turn.on_closed.append(partial(self._on_stored, turn, target, key))
 
     def _on_stored(self, turn: Turn, target: str, key: str) -> None:
@@ -257,33 +258,32 @@ class GuaranteedSender:
         assert message.sender is not None
         pair = message.sender.name, message.target
         if not message.is_queued_tell:
-            self._send_ahead(*pair)
+            self._send_ahead(*pair, rank_of(message))
         stored = self.stored.get(pair)
-        if stored is not None and rank_of(message) == RANKS["normal"]:
+        if stored is not None and rank_of(message) == NORMAL:
             if self._is_pending(stored[0]):
                 message.options = {**(message.options or {}), BEHIND: list(stored)}
             else:
                 del self.stored[pair]
 
-    def _send_ahead(self, sender: str, target: str) -> None:
+    def _send_ahead(self, sender: str, target: str, rank: int) -> None:
         # A host of an earlier release would not keep the order of the tells.
         if self._group.machine.command_version >= FOLLOWS_VERSION:
-            self._queues.send_ahead(sender, target)
+            self._queues.send_ahead(sender, target, rank)
 
     def _is_pending(self, key: str) -> bool:
         row = self._group.machine.kv_get(key, AGENT_MESSAGES)
         return row is not None and waits(row.value)
 
-    async def _wait_for_arrival(self, sender: str, target: str) -> None:
-        """Wait until the sender's earlier messages are in the target's mailbox."""
-        self._send_ahead(sender, target)
-        await self._router.confirm_arrival(target)
-
-    async def before_stop(self, activation: Activation) -> None:
-        """Keep the `on_down` notices of an agent that stops itself behind its messages."""
-        name = activation.name
-        if watchers := self._group.machine.watchers_of(name):
-            await asyncio.gather(*(self._wait_for_arrival(name, watcher) for watcher in watchers))
+    async def wait_for_arrival(self, sender: str, targets: Collection[str]) -> None:
+        """Wait until an agent's earlier messages to these agents are in their mailboxes."""
+        for target in targets:
+            self._send_ahead(sender, target, NORMAL)
+        router = self._router
+        if unconfirmed := [
+            name for name in targets if name in router.routes or name in router.holds
+        ]:
+            await asyncio.gather(*map(router.confirm_arrival, unconfirmed))
 
     def sweep(self) -> None:
         """Forget the stored tells that have been handled."""
@@ -386,6 +386,9 @@ class GuaranteedSender:
         results.raise_for(answer, f"keep a dead letter for agent {target!r}")
 
     # --- shutdown ---------------------------------------------------------------------------------
+
+    def has_unacknowledged(self) -> bool:
+        return self._waiting > 0
 
     def stop(self) -> None:
         """Stop delivering. Unacknowledged messages are lost. Safe to call twice."""

@@ -127,7 +127,7 @@ class Inbox:
         """Pass an envelope's fields to the handler of its kind, whose parameters name them."""
         calls = self._calls
         kind, *fields = envelope
-        if kind <= wire.TELL:
+        if kind <= wire.TELL:  # an ask or a tell
             self._take(peer, unpack_message(envelope), 0)
         elif kind == wire.REPLY:
             calls.on_reply(*fields)
@@ -301,21 +301,21 @@ class Inbox:
         """
         self._counts["returned"] += 1
         can_move = home_of(envelope.target) is None
-        elsewhere = can_move and isinstance(error, Moved | Fenced | AgentNotFound)
-        record = self._directory.lookup(envelope.target) if elsewhere else None
+        if not (can_move and isinstance(error, Moved | Fenced | AgentNotFound)):
+            if envelope.kind == wire.TELL:
+                self._on_dead(envelope.target, self._message(origin, envelope, 0), str(error))
+            else:
+                self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
+            return
+        record = self._directory.lookup(envelope.target)
         host, epoch = ("", 0) if record is None else (record.host, record.epoch)
         if isinstance(error, Moved) and error.epoch == wire.MAILBOX_IS_FULL:
             epoch = error.epoch
-        if elsewhere:
-            self._note_given_back(origin, envelope.target, envelope.id)
-        if envelope.kind == wire.TELL and elsewhere:
+        self._note_given_back(origin, envelope.target, envelope.id)
+        if envelope.kind == wire.TELL:
             self._return(origin, host, epoch, envelope)
-        elif envelope.kind == wire.TELL:
-            self._on_dead(envelope.target, self._message(origin, envelope, 0), str(error))
-        elif elsewhere:
-            self._envelopes.add(origin, [wire.MOVED, envelope.id, host, epoch])
         else:
-            self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
+            self._envelopes.add(origin, [wire.MOVED, envelope.id, host, epoch])
 
     def _note_given_back(self, origin: str, target: str, id_: int) -> None:
         """Return the later messages of this sender too: see `_given_back`."""

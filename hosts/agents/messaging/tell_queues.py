@@ -32,6 +32,7 @@ from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
 from quorate.core.tasks import retrieve_error
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
+from quorate.hosts.agents.activation.priority_mailbox import rank_in
 from quorate.hosts.model.durable_message import NOBODY_S
 from quorate.hosts.model.message import FOLLOWS, MESSAGE_BYTES
 
@@ -86,6 +87,8 @@ class _Queue:
 
     sent: deque[PendingTell] = field(default_factory=deque[PendingTell])
     unsent: deque[PendingTell] = field(default_factory=deque[PendingTell])
+    last_numbers: dict[int, int] = field(default_factory=dict[int, int])
+    """The rank of a priority -> the number of the last tell that had to wait with it."""
     is_retrying: bool = False
     """Whether its head has failed. Other messages may then pass the queue."""
     handled_through: int | None = None
@@ -118,15 +121,18 @@ class TellQueues:
         key = tell.sender, tell.target
         if (queue := self.queues.get(key)) is not None:
             queue.unsent.append(tell)
+            queue.last_numbers[rank_in(tell.options)] = tell.number
             return
         self.queues[key] = _Queue(sent=deque((tell,)))
         self._attempt(tell, tell.options)
         Context().run(self._spawn, self._serve(key))
 
-    def send_ahead(self, sender: str, target: str) -> None:
-        """Send the waiting tells now, because another message must not overtake them."""
+    def send_ahead(self, sender: str, target: str, rank: int) -> None:
+        """Send the waiting tells that a message with the priority `rank` must not overtake."""
         queue = self.queues.get((sender, target))
-        while queue is not None and queue.unsent and not queue.is_retrying:
+        if queue is None or queue.is_retrying:
+            return
+        while queue.unsent and queue.unsent[0].number <= queue.last_numbers.get(rank, 0):
             self._transport.own_loop.check()
             before = queue.sent[-1]
             tell = queue.unsent.popleft()

@@ -72,7 +72,7 @@ class CommitResolver:
             else:
                 self.rebound += 1
                 if bound.epoch > holder.epoch:
-                    holder.take(bound)
+                    holder.adopt_binding(bound)
 
     async def redo(self, until: float) -> None:
         """Apply the entries of `~redo` that are ahead of `~turn`."""

@@ -208,7 +208,7 @@ async def test_a_burst_does_not_starve_other_callers(hosts, priority):
 
 
 def test_injected_bug_nobody_passes_a_burst(monkeypatch):
-    monkeypatch.setattr(mailbox, "with_background_last", list)
+    monkeypatch.setattr(mailbox, "with_backlog_last", list)
     with pytest.raises(AssertionError):
         run(test_a_burst_does_not_starve_other_callers(3, None))
 

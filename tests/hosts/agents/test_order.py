@@ -195,6 +195,7 @@ async def test_an_ask_does_not_wait_for_the_method_of_a_tell():
         for item in range(3):
             send(log, "at_least_once", item, 1)
         await sleep(0.1)
+        log.tell.add("plain")  # sends the other two ahead
         assert await log.options(priority="high").peek() == [0]
 
 
@@ -206,11 +207,18 @@ async def test_tells_that_are_sent_ahead_do_not_fill_a_bounded_mailbox(size):
         assert await asyncio.gather(log.items(), log.items()) == [list(range(50))] * 2
 
 
-async def test_tells_alone_leave_the_mailbox_to_other_senders():
+@pytest.mark.parametrize("priority", [None, "normal", "high"])
+async def test_a_backlog_of_tells_does_not_hold_up_other_senders(priority):
     async with started(3) as (cluster, log, _):
         for item in range(50):
             send(log, "at_least_once", item, 0.5)
-        assert len(await cluster.hosts["b"].agents.get("log").items()) <= 1
+        own = priority and log.options(priority=priority, timeout=60).ask.items()
+        await sleep(0.1)
+        assert len(await cluster.hosts["b"].agents.get("log").items()) <= 2
+        if own:
+            assert len(await own) == (50 if priority == "normal" else 1)
+        await sleep(26)
+        assert handled == list(range(50))
 
 
 @pytest.mark.parametrize("kind", KINDS[2:])
@@ -253,7 +261,6 @@ class Starter(Sender):
 
 
 async def test_a_stored_tell_stays_behind_a_message_that_starts_its_receiver():
-    """No fault: the router holds the first tell, and `confirm_arrival` ignores holds."""
     async with started(3, sender_class=Starter) as (_, _, sender):
         for number in range(6):
             handled.clear()
@@ -275,6 +282,54 @@ async def test_a_new_instance_does_not_pull_a_stored_tell_past_older_messages(mo
         await agents.get("sender").send([("at_most_once", 3)])
         await sleep(3)
         assert handled == ["busy", 0, 1, 2, 3]
+
+
+class SlowSender(Sender):
+    async def send_late(self):
+        await sleep(0.5)
+        for item in range(3):
+            send(self.agents.get("log"), "at_least_once", item, 0.1)
+
+    async def fan_out(self, names):
+        for name in names:
+            for kind in ("at_most_once", "exactly_once"):
+                send(self.agents.get(name), kind, f"{name} {kind}")
+
+    async def send_with_task(self):
+        async def send_later():
+            await sleep(0.1)
+            send(self.agents.get("other"), "exactly_once", "late")
+
+        self.task = asyncio.create_task(send_later())
+        await self.fan_out(["log"])
+
+
+async def test_a_host_that_stops_delivers_the_tells_of_its_last_turns():
+    async with started(1, sender_class=SlowSender) as (cluster, _, sender):
+        sender.tell.send_late()
+        await sleep(0.1)
+        await cluster.hosts["a"].stop()
+        assert handled == [0, 1, 2]
+
+
+async def test_a_turn_waits_for_all_its_receivers_at_once(monkeypatch):
+    async with started(3, sender_class=SlowSender) as (cluster, _, sender):
+        names = [f"log {number}" for number in range(30)]
+        for name in names:
+            await cluster.hosts["a"].agents.start(Log, name, hints={"host": "c"})
+        delay_messages(monkeypatch, cluster, 0.3)
+        await sender.options(timeout=1).fan_out(names)
+        await sleep(2)
+        assert len(handled) == 60
+
+
+async def test_a_task_can_send_while_its_turn_waits_for_a_link(monkeypatch):
+    async with started(3, sender_class=SlowSender) as (cluster, _, sender):
+        await cluster.hosts["a"].agents.start(Log, "other")
+        delay_messages(monkeypatch, cluster, 0.3)
+        await sender.send_with_task()
+        await sleep(2)
+        assert sorted(handled) == ["late", "log at_most_once", "log exactly_once"]
 
 
 async def test_a_cluster_with_old_hosts_gets_one_tell_at_a_time():
@@ -316,7 +371,7 @@ BUGS = {
         lambda _: test_a_stored_tell_stays_behind_a_mailbox_that_is_forwarded("ask"),
     ),
     "stops at once": (
-        (GuaranteedSender, "before_stop", nothing),
+        (GuaranteedSender, "wait_for_arrival", nothing),
         lambda patch: test_on_down_follows_the_last_messages_of_an_agent(patch, 3, "at_most_once"),
     ),
     "a task passes the outbox": (

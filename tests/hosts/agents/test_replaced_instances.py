@@ -64,13 +64,16 @@ class Writer(quorate.Agent):
 
         tasks.append(asyncio.create_task(wait_and_act()))
 
-    async def work(self):
+    async def work(self, source):
         host = hosts[self.host_id]
 
-        async def handle(_):
-            return await refused_writes(host)
+        async def consume(message):
+            received.append(await refused_writes(host))
 
-        tasks.append(asyncio.create_task(host.queue("work").work(handle)))
+        if source == "queue":
+            tasks.append(asyncio.create_task(host.queue("work").work(consume)))
+        else:
+            tasks.append(asyncio.create_task(host.topic("work").watch(group="all").work(consume)))
 
     async def set_price(self, price, delay_s):
         await sleep(delay_s)
@@ -166,11 +169,16 @@ async def test_a_replaced_instance_can_release_its_lock():
         assert not await leader.lock("lock").holders()
 
 
-async def test_the_jobs_of_a_worker_that_an_agent_started_go_on_after_its_move():
+@pytest.mark.parametrize("source", ["queue", "topic"])
+async def test_a_worker_that_an_agent_started_goes_on_after_its_move(source):
     async with started() as (_, leader, _, writer):
-        await writer.work()
+        await writer.work(source)
+        await sleep(1)
         await leader.agents.move("writer", leader.id)
-        assert await (await leader.queue("work").put(0)) == []
+        await leader.queue("work").put(0)
+        await leader.topic("work").publish("subject", 0)
+        await sleep(2)
+        assert [refused for refused in received if refused != 1] == [[]]
         tasks[0].cancel()
         await asyncio.wait(tasks)
 

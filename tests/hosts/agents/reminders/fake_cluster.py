@@ -239,7 +239,7 @@ class MiniEngine:
             if record is None or record.epoch != activation.epoch:
                 self.deactivate(name)
             else:
-                activation.take(record)
+                activation.adopt_binding(record)
         for listener in self.listeners:
             listener(list(changes), list(machine.effects.agent_downs))
 

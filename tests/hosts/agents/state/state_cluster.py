@@ -33,7 +33,7 @@ class Holder:
         self.holds = True
         self.degraded = False
 
-    def take(self, record: AgentRecord) -> None:
+    def adopt_binding(self, record: AgentRecord) -> None:
         self.record, self.epoch = record, record.epoch
 
 
