@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
@@ -100,7 +100,7 @@ class ActivationHost(MailboxHost, Protocol):
         """Start the turn of a `@shared` method, beside whatever runs."""
         ...
 
-    async def wait_for_arrival(self, sender: str, targets: Collection[str], /) -> None:
+    def wait_for_arrival(self, sender: str, targets: Collection[str], /) -> Awaitable[None]:
         """Wait until an agent's earlier messages to these agents are in their mailboxes."""
         ...
 

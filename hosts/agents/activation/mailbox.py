@@ -361,7 +361,7 @@ class Mailbox:
         return message.size_bytes()
 
     def _recount(self, now: float) -> None:
-        """Drop the asks that were given up and let other senders pass a backlog, unless just done."""
+        """Drop the asks that were given up, and reorder the rest, unless that was just done."""
         if now < self._recount_at:
             return
         self._reorder([m for m in list(self.queue) if not (m.ended or self.expire(m, now))], now)
