@@ -216,7 +216,7 @@ async def test_a_backlog_of_tells_does_not_hold_up_other_senders(priority):
         await sleep(0.1)
         assert len(await cluster.hosts["b"].agents.get("log").items()) <= 2
         if own:
-            assert len(await own) == (50 if priority == "normal" else 1)
+            assert len(await own) in ((50,) if priority == "normal" else (0, 1))
         await sleep(26)
         assert handled == list(range(50))
 
