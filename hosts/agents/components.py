@@ -236,6 +236,7 @@ class AgentComponents:
             runs=self.local_runs,
             check_hosts=check_hosts,
             on_left=self.calls.on_left,
+            before_move=self.calls.before_move,
             carry=self.streams.carry,
         )
         self.activations.gates.append(self.migration.check)

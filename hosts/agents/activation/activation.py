@@ -140,6 +140,8 @@ class Activation:
     _move_decided: asyncio.Future[None] | None = None
     on_progress: Callable[[Message | None], None] | None = None
     """Set while a move waits. It gets each message that arrives, and None when a turn has ended."""
+    has_sent: bool = False
+    """Whether it has sent a message, which a move must then wait for."""
     throttle_s: float = 0.0
     """The minimum pause between turns. It is above 0 while the agent is throttled."""
     start_counts: bool = False

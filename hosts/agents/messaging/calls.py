@@ -27,7 +27,7 @@ from quorate.core.errors import (
 from quorate.core.histogram import Histogram
 from quorate.core.tasks import retrieve_error
 from quorate.core.tracing import along, in_use
-from quorate.hosts.agents.activation.activation import activation_of
+from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
@@ -50,6 +50,8 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.run_protocols import Interceptor, StartedRuns
     from quorate.hosts.model.context import AgentContext
 
+SENDER_HAS_MOVED: Final = "sender_has_moved"
+"""The option of a tell that stays valid, because the instance that sent it left in good order."""
 S = TypeVar("S", bound=OutgoingMessage)
 MOVED_SENDERS_MAX: Final = 4096
 
@@ -256,6 +258,7 @@ class Calls:
             return message
         activation = activation_of(turn)
         message.sender = Sender(self._host_id, activation.name, activation.epoch)
+        activation.has_sent = True
         if not activation.outbox.is_open(turn):
             activation.outbox.check_lease()
             message.held_in = turn
@@ -410,20 +413,31 @@ class Calls:
         """Reroute a tell that a host returned unhandled."""
         self._counts["moved"] += 1
         sender = Sender(self._host_id, tell.sender_name, tell.sender_epoch)
+        options = tell.options
         if epoch == wire.SENDER_IS_OVER:
-            present = self._next_epochs.get((sender.name, sender.epoch))
-            if present is None:
+            next_epoch = self._next_epochs.get((sender.name, sender.epoch), 0)
+            if not next_epoch and SENDER_HAS_MOVED not in (options or ()):
                 why = f"it was sent by a replaced activation of agent {sender.name!r}"
                 self._on_dead(tell.target, Message("tell", tell.method, sender=sender), why)
                 return
-            sender = sender._replace(epoch=present)
+            record = self._directory.peek(sender.name)  # it may have moved again
+            sender = sender._replace(epoch=max(next_epoch, record.epoch if record else 0))
+            options = {**(options or {}), SENDER_HAS_MOVED: True}
             host, epoch = "", 0
-        message = OutgoingMessage(self, tell.target, "tell", tell.method, options=tell.options)
+        message = OutgoingMessage(self, tell.target, "tell", tell.method, options=options)
         message.id = tell.id
         message.body = tell.body
         message.sender = sender
         message.deadline = self.now() + tell.left_ms / 1000
         self.router.came_back(tell.target, message, peer, (host, epoch))
+
+    async def before_move(self, name: str, activation: Activation | None) -> None:
+        """Wait until an agent's messages have arrived, so that its next instance's follow them."""
+        targets = {target: None for sender, target in self.guaranteed.queues if sender == name}
+        if activation is not None and activation.has_sent:
+            targets |= dict.fromkeys(self.router.unconfirmed_targets())
+        targets.pop(name, None)  # its own mailbox moves with it
+        await self.guaranteed.wait_for_arrival(name, targets)
 
     def on_left(self, name: str, epoch: int, next_epoch: int) -> None:
         """Record that an agent moved away, so that the messages it sent earlier stay valid."""

@@ -13,6 +13,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec, tracing
@@ -116,6 +117,7 @@ RECOUNT_PER_ROW_S: Final = 2e-5
 """The pause between two scans of a stored queue, for each row in it."""
 LINES_KNOWN_MAX: Final = 10_000
 PAGE_ROWS: Final = 16
+NAMES_SHOWN_MAX: Final = 3
 
 
 async def start_recipient(context: AgentContext, starts: Starts) -> None:
@@ -393,7 +395,11 @@ class GuaranteedSender:
     def stop(self) -> None:
         """Stop delivering. Unacknowledged messages are lost. Safe to call twice."""
         if self._waiting and not self._stopped:
-            self._context.on_problem(f"the host stopped with {self._waiting} unacknowledged tells")
+            targets = ", ".join(repr(target) for _, target in islice(self.queues, NAMES_SHOWN_MAX))
+            self._context.on_problem(
+                f"the host stopped with {self._waiting} unacknowledged tells, which may be lost "
+                f"(to agents such as {targets}); only a turn's exactly_once tells outlive a host"
+            )
         self._stopped = True
         self._tasks.cancel()
 

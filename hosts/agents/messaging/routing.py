@@ -470,12 +470,17 @@ class MessageRouter:
             if (hold := self.holds.get(target)) is not None:
                 assert hold.finder is not None
                 await asyncio.wait([hold.finder], timeout=left_s)
-            elif route is None or route.quiet or route.last_agent_id <= route.confirmed_id:
+            elif route is None or not route.is_unconfirmed:
                 return
             else:  # the flush may return messages, which are then held
                 last_id = route.last_agent_id
                 await self._flushes.ask(target, route.host, lambda _: False)
                 route.confirmed_id = max(route.confirmed_id, last_id)
+
+    def unconfirmed_targets(self) -> list[str]:
+        """Return the agents to which messages of this host's agents may still be in flight."""
+        routes = self.routes.items()
+        return [*self.holds, *(name for name, route in routes if route.is_unconfirmed)]
 
     def _can_route(self, target: str) -> bool:
         """Return False if messages to an agent wait for a failover, or for room on a link."""

@@ -35,6 +35,11 @@ class Route:
         """Whether everything sent along this route has arrived."""
         return not self.asks and not self.has_tells
 
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Whether a message that an agent sent along this route may still be in flight."""
+        return self.last_agent_id > self.confirmed_id and not self.quiet
+
 
 class HeldMessages:
     """The messages for one agent that wait until their destination is known."""

@@ -72,8 +72,8 @@ class MigrationSource:
     """Moves agents away from one host.
 
     `check_hosts()` reloads the host rows. `on_left(name, epoch, next_epoch)` keeps the agent's
-    earlier messages valid. `carry(name, life, to, until)` transfers its finished streams. Tests
-    inject faults with `on_step(name, step)`.
+    earlier messages valid, and `before_move` waits for them to arrive. `carry(name, life, to,
+    until)` transfers its finished streams. Tests inject faults with `on_step(name, step)`.
     """
 
     context: AgentContext
@@ -82,6 +82,7 @@ class MigrationSource:
     runs: LocalRuns
     check_hosts: Callable[[], None]
     on_left: Callable[[str, int, int], None]
+    before_move: Callable[[str, Activation | None], Awaitable[None]]
     carry: Callable[[str, int, str, float], Awaitable[None]]
 
     def __post_init__(self) -> None:
@@ -259,6 +260,7 @@ class MigrationSource:
                 await gate.wait_finished(name, steps_until)
             self.on_step(name, "quiesced")
             checkpoint = await checkpoint_of(activation, how)
+            await self.before_move(name, activation)
             self.on_step(name, "checkpointed")
             await self._ask(to, PREPARE, [name, record.life, record.kind, checkpoint], until)
             await self.carry(name, record.life, to, until)

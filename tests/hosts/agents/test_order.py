@@ -10,6 +10,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.handled_tells import HandledTells
 from quorate.hosts.agents.activation.outbox import Outbox
+from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.tell_queues import TellQueues
@@ -304,6 +305,29 @@ class SlowSender(Sender):
         await self.fan_out(["log"])
 
 
+@pytest.mark.parametrize("kind", KINDS[1:])
+async def test_the_order_survives_a_move_of_the_sender(monkeypatch, kind):
+    async with started(3) as (cluster, _, sender):
+        delay_messages(monkeypatch, cluster, 0.2)
+        await sender.send([(kind, item) for item in range(20)])
+        agents = cluster.hosts["b"].agents
+        await agents.move("sender", "b")
+        await agents.get("sender").send([(kind, item) for item in range(20, 26)])
+        assert await agents.get("sender").read() == list(range(26))
+
+
+async def test_no_tell_is_lost_when_its_sender_moves_twice_and_then_its_receiver():
+    async with started(3) as (cluster, log, sender):
+        agents = cluster.hosts["b"].agents
+        log.tell.add("busy", 2)
+        await sender.send([("at_most_once", 0)])
+        await agents.move("sender", "b")
+        await agents.move("sender", "c")
+        await agents.move("log", "b")
+        await sleep(3)
+        assert handled == ["busy", 0]
+
+
 async def test_a_host_that_stops_delivers_the_tells_of_its_last_turns():
     async with started(1, sender_class=SlowSender) as (cluster, _, sender):
         sender.tell.send_late()
@@ -369,6 +393,10 @@ BUGS = {
     "a stored tell passes a forwarded mailbox": (
         (MigrationTarget, "late_messages", lambda *_: None),
         lambda _: test_a_stored_tell_stays_behind_a_mailbox_that_is_forwarded("ask"),
+    ),
+    "moves at once": (
+        (Calls, "before_move", nothing),
+        lambda patch: test_the_order_survives_a_move_of_the_sender(patch, "at_least_once"),
     ),
     "stops at once": (
         (GuaranteedSender, "wait_for_arrival", nothing),
