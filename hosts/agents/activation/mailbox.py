@@ -23,7 +23,15 @@ from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.envelope import MAILBOX_IS_FULL
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import BEHIND, FOLLOWS, HELD, PATIENT, WAITING_BYTES_MAX, Message
+from quorate.hosts.model.message import (
+    BEHIND,
+    FOLLOWS,
+    HELD,
+    PATIENT,
+    WAIT_S,
+    WAITING_BYTES_MAX,
+    Message,
+)
 from quorate.hosts.model.turn import Turn
 
 STANDING_S: Final = 0.05
@@ -175,7 +183,7 @@ class Mailbox:
             self.queue and not message.until and (self.backlog or owner.host.gate.is_saturated)
         )
         if is_busy and (refusal := self.admission().on_arrival(ticket_of(message))):
-            message.fail(self._as_full(refusal))
+            message.fail(self._error_for(message, refusal))
             return False
         may_wait = (message.origin or message.until) and (
             self.queue or owner.has_exclusive_turns or owner.host.gate.closed
@@ -215,7 +223,7 @@ class Mailbox:
             return message
         has_backlog = self.backlog or now - message.came_at > STANDING_S
         if has_backlog and (refusal := self.admission().on_start(ticket_of(message), now)):
-            message.fail(self._as_full(refusal))
+            message.fail(self._error_for(message, refusal))
         return message
 
     def remove(self, message: Message) -> None:
@@ -315,13 +323,16 @@ class Mailbox:
             return None
         if self._is_advancing(message):
             refusal = self.admission().on_expired(ticket, owner.host.now())
-            return refusal and self._as_full(refusal)
+            return refusal and self._error_for(message, refusal)
         if message.overflows:
             return self.refuse("and the call was not started by its deadline", MailboxTimeout)
         return None
 
-    def _as_full(self, refusal: Overloaded) -> Overloaded:
-        """Make a refusal a `MailboxFull` as well, if this backlog has filled the mailbox."""
+    def _error_for(self, message: Message, refusal: Overloaded) -> QuorateError:
+        """Return the error for an ask that admission has refused."""
+        if not message.until and WAIT_S in (message.options or ()):
+            # Its caller seemed to have left. If it has not, it must not resend it out of order.
+            return Timeout(str(refusal))
         if self._was_full:
             return MailboxTimeout(str(refusal), retry_after=refusal.retry_after)
         return refusal

@@ -192,6 +192,15 @@ async def test_asks_stop_waiting_when_their_caller_has_left(end):
         assert len(handled) < 20 / TURN_S
 
 
+async def test_asks_are_not_resent_after_their_host_seemed_to_have_left():
+    async with document_on(3) as (members, document):
+        sending = in_background(send_lines(document.append))
+        await asyncio.sleep(1)  # tidy-ok: virtual time
+        members[-1].runtime.agents.parts.deadlines.on_peer_down(members[0].id)
+        outcomes = counted(await sending)
+        assert handled == list(range(outcomes["ok"])) and 0 < len(handled) < LINES
+
+
 def test_injected_bug_abandoned_asks_keep_waiting(monkeypatch):
     monkeypatch.setattr(CallDeadlines, "on_cancel", lambda *_: None)
     with pytest.raises(AssertionError):
