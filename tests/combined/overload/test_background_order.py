@@ -91,6 +91,7 @@ async def test_all_asks_are_handled_in_order(hosts, gap_s, form):
 def test_injected_bug_refused_asks_are_resent(monkeypatch):
     """A host that ignores the option, as earlier releases do, still handles every ask."""
     monkeypatch.setattr(message, "WAIT_S", "unused")
+    monkeypatch.setattr(mailbox, "WAIT_S", "unused")
     with pytest.raises(AssertionError):
         run(test_all_asks_are_handled_in_order(3, 0, "pending"))
     assert sorted(handled) == list(range(LINES))
