@@ -46,6 +46,10 @@ class AgentShutdown:
         until = self._now() + timeout_s
         await self.move(timeout_s)
         has_time = self._now() < until
+        binding = self.parts.migration.last_binding
+        if binding is not None and has_time and not self._gate.is_hurried:
+            # Until the others know of the last move, this host must forward their messages.
+            await self.parts.migration_target.collect(binding.name, binding.epoch)
         await handlers  # first, because they may wait for runs that no other host continues
         if has_time:
             until = self._now() + timeout_s

@@ -105,11 +105,14 @@ class MigrationTarget:
         if arrival is None:
             return None
         if arrival.collection is None:
-            arrival.collection = self._tasks.spawn(self._collect(activation.name, activation.epoch))
+            arrival.collection = self._tasks.spawn(self.collect(activation.name, activation.epoch))
         return None if arrival.collection.done() else arrival.collection
 
-    async def _collect(self, name: str, epoch: int) -> None:
-        """Wait until every host has confirmed its messages. One that fails is not waited for."""
+    async def collect(self, name: str, epoch: int) -> None:
+        """Wait until every host knows a binding, and has confirmed its messages to that agent.
+
+        A host that fails or does not answer in time is not waited for.
+        """
         ask = self.context.group.requests.ask
         answers = (
             ask(host, CONFIRM, [name, epoch], 2 * FLUSH_TIMEOUT_S) for host in self.parts.hosts.rows
@@ -121,11 +124,10 @@ class MigrationTarget:
         self._answer(self._confirm(str(name), int(epoch)), reply)
 
     async def _confirm(self, name: str, epoch: int) -> None:
-        directory = self.parts.directory
         until = self.context.group.clock.monotonic() + FLUSH_TIMEOUT_S
         # The former host forwards its mailbox only when it learns of the move.
-        while (record := directory.lookup(name)) is None or record.epoch < epoch:
-            if not await directory.wait(name, until):
+        while self.context.group.machine.revision < epoch:
+            if not await self.parts.directory.wait(name, until):
                 return
         await self.router.confirm_arrival(name, has_moved=True)
 
