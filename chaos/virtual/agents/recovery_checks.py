@@ -90,6 +90,10 @@ class RecoveryChecks:
                 return f"{machine.id} lost its disk and has not been added again"
             if lease_of(machine).state != "held":
                 return f"the lease of {machine.id} is {lease_of(machine).state}"
+            # A disruption is counted just after it has ended, and may still cost the lease.
+            monitor = machine.host and machine.host.runtime._disruptions  # pyright: ignore[reportPrivateUsage]
+            if monitor and monitor._comparisons:  # pyright: ignore[reportPrivateUsage]
+                return f"{machine.id} is still comparing its last disruption with the others"
         return ""
 
     def _silent(self) -> str:
