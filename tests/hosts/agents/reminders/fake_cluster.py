@@ -116,6 +116,9 @@ class FakeHostLease:
     def valid(self) -> bool:
         return self.lease != 0 and self.believes
 
+    def covers(self, record: AgentRecord) -> bool:
+        return record.lease == self.lease
+
 
 class MiniEngine:
     """A stub for the engine of one host."""
@@ -139,7 +142,7 @@ class MiniEngine:
             on_problem=self.problems.append,
             error_log=host.group.error_log,
         )
-        self.host_lease = FakeHostLease()
+        self.host_lease = self.lease = FakeHostLease()
         self.bindings = Bindings(host.group)
         self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self.live: dict[str, Activation] = {}
