@@ -42,7 +42,8 @@ class Cart(quorate.Agent):
 
     async def owners(self) -> list[str]:
         progress = self.state._progress
-        return list(progress.core.homes(progress.keys.turns))
+        keyspace = getattr(progress, "keyspace", None) or progress.core  # 0.3.0 runs this file too
+        return list(keyspace.homes(progress.keys.turns))
 
 
 class BecomesStrong(Cart):

@@ -19,7 +19,7 @@ class Account(quorate.Agent):
 
     async def owners(self):
         progress = self.state._progress
-        return progress.core.homes(progress.keys.turns)
+        return progress.keyspace.homes(progress.keys.turns)
 
     async def put(self, key, value, level=None):
         await self.state.put(key, value, consistency=level)

@@ -89,6 +89,7 @@ async def test_a_lost_answer_is_unknown_and_a_retry_happens_once() -> None:
                 client.kv.get("none", default="read"),
                 return_exceptions=True,
             )
+            await asyncio.sleep(0)  # the calls above are sent first, so the tell follows them
             shop.options(delivery="exactly_once").tell.note("told")
             await signs["noted told"].wait()
             await until(lambda: not served())
