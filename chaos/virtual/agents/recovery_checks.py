@@ -94,6 +94,9 @@ class RecoveryChecks:
             monitor = machine.host and machine.host.runtime._disruptions  # pyright: ignore[reportPrivateUsage]
             if monitor and monitor._comparisons:  # pyright: ignore[reportPrivateUsage]
                 return f"{machine.id} is still comparing its last disruption with the others"
+            stores = machine.live_host.runtime.stores
+            if stores.is_open and stores.replica.clocks.is_refused:
+                return f"the other hosts still reject the clock of {machine.id}"
         return ""
 
     def _silent(self) -> str:
