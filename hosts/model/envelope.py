@@ -68,7 +68,7 @@ READ: Final = 14
 RUN_SHIFT: Final = 32
 """A message number has a counter in this many bits, and its sending process above them."""
 SENDER_IS_OVER: Final = -1
-"""Replaces the epoch in RETURNED if the receiver considers the sender's activation ended."""
+"""Replaces the epoch in RETURNED or MOVED if the sender's activation is known to have ended."""
 MAILBOX_IS_FULL: Final = -2
 """Replaces the epoch in MOVED if the ask must wait on its sender's host. Earlier releases ignore
 it, and also send the ask again."""

@@ -41,7 +41,8 @@ from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.message import HELD, TELL_KEPT_S, Message, Sender
+from quorate.hosts.model.lifecycle import BINDING
+from quorate.hosts.model.message import HELD, TELL_KEPT_S, Sender
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
@@ -51,9 +52,14 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 SENDER_HAS_MOVED: Final = "sender_has_moved"
-"""The option of a tell that stays valid, because the instance that sent it left in good order."""
+"""The option of a message that stays valid, because its sender left in good order."""
 S = TypeVar("S", bound=OutgoingMessage)
 MOVED_SENDERS_MAX: Final = 4096
+
+
+def replaced_error(name: str, epoch: int) -> Fenced:
+    """Return the error for a message from an instance that has a successor."""
+    return Fenced(f"the call came from a replaced activation of agent {name!r} (epoch {epoch})")
 
 
 class Calls:
@@ -407,29 +413,37 @@ class Calls:
             self._counts["moved"] += 1
             self.forget(message)
             self._handled_tells.settle(message)
-            self.router.came_back(message.target, message, peer, (host, epoch))
+            self._reroute(peer, message, host, epoch)
 
     def on_returned(self, peer: str, host: str, epoch: int, tell: wire.MessageEnvelope) -> None:
         """Reroute a tell that a host returned unhandled."""
         self._counts["moved"] += 1
-        sender = Sender(self._host_id, tell.sender_name, tell.sender_epoch)
-        options = tell.options
-        if epoch == wire.SENDER_IS_OVER:
-            next_epoch = self._next_epochs.get((sender.name, sender.epoch), 0)
-            if not next_epoch and SENDER_HAS_MOVED not in (options or ()):
-                why = f"it was sent by a replaced activation of agent {sender.name!r}"
-                self._on_dead(tell.target, Message("tell", tell.method, sender=sender), why)
-                return
-            record = self._directory.peek(sender.name)  # it may have moved again
-            sender = sender._replace(epoch=max(next_epoch, record.epoch if record else 0))
-            options = {**(options or {}), SENDER_HAS_MOVED: True}
-            host, epoch = "", 0
-        message = OutgoingMessage(self, tell.target, "tell", tell.method, options=options)
+        message = OutgoingMessage(self, tell.target, "tell", tell.method, options=tell.options)
         message.id = tell.id
         message.body = tell.body
-        message.sender = sender
+        message.sender = Sender(self._host_id, tell.sender_name, tell.sender_epoch)
         message.deadline = self.now() + tell.left_ms / 1000
-        self.router.came_back(tell.target, message, peer, (host, epoch))
+        self._reroute(peer, message, host, epoch)
+
+    def _reroute(self, peer: str, message: OutgoingMessage, host: str, epoch: int) -> None:
+        """Send a returned message again, unless its sender was replaced other than by a move."""
+        if epoch == wire.SENDER_IS_OVER:
+            assert message.sender is not None
+            _, name, sent_epoch = message.sender
+            options = message.options or {}
+            next_epoch = self._next_epochs.get((name, sent_epoch), 0)
+            sender = self._live.get(name)
+            if next_epoch or SENDER_HAS_MOVED in options:
+                record = self._directory.peek(name)  # it may have moved again
+                epoch = max(next_epoch, record.epoch if record else 0)
+                message.sender = Sender(self._host_id, name, epoch)
+                message.options = {**options, SENDER_HAS_MOVED: True}
+            # The peer may know of a move before this host does.
+            elif sender is None or (sender.epoch, sender.move) != (sent_epoch, BINDING):
+                self.router.end_badly(message.target, message, replaced_error(name, sent_epoch))
+                return
+            host, epoch = "", 0
+        self.router.came_back(message.target, message, peer, (host, epoch))
 
     async def before_move(self, name: str, activation: Activation | None) -> None:
         """Wait until an agent's messages have arrived, so that its next instance's follow them."""

@@ -22,9 +22,11 @@ from quorate.core.errors import (
     NotCommitted,
     QuorateError,
 )
+from quorate.core.machine.commands import FOLLOWS_VERSION
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
+from quorate.hosts.agents.messaging.calls import Calls, replaced_error
 from quorate.hosts.agents.messaging.envelope_batcher import unpacked
 from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
 from quorate.hosts.model import envelope as wire
@@ -35,7 +37,6 @@ from quorate.hosts.model.names import home_of
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.messaging.calls import Calls
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.model.context import AgentContext
 
@@ -80,6 +81,7 @@ class Inbox:
         self.on_cancel = on_cancel
         self.on_read = on_read
         self._host_id = context.host_id
+        self._group = context.group
         self._call_soon = context.loop.call_soon
         self._directory = parts.directory
         self._live = parts.activations.live
@@ -281,18 +283,15 @@ class Inbox:
     def _refuse_sender(self, origin: str, envelope: MessageEnvelope) -> None:
         """Reject a message from an activation that has ended.
 
-        A tell is returned, because its host knows whether the sender merely moved.
+        It is returned, because its host knows whether the sender merely moved.
         """
         self._counts["fenced"] += 1
-        if envelope.kind == wire.TELL:
-            self._note_given_back(origin, envelope.target, envelope.id)
+        if envelope.kind == wire.ASK and self._group.machine.command_version < FOLLOWS_VERSION:
+            # A host of an earlier release would send the ask again as it is.
+            error = replaced_error(envelope.sender_name, envelope.sender_epoch)
+            self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
+        else:
             self._return(origin, "", wire.SENDER_IS_OVER, envelope)
-            return
-        text = (
-            f"the call came from a replaced activation of agent {envelope.sender_name!r} "
-            f"(epoch {envelope.sender_epoch})"
-        )
-        self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(Fenced(text))])
 
     def _give_back(self, origin: str, envelope: MessageEnvelope, error: QuorateError) -> None:
         """Return an unhandled message for rerouting if the agent may be elsewhere, or fail it.
@@ -311,11 +310,7 @@ class Inbox:
         host, epoch = ("", 0) if record is None else (record.host, record.epoch)
         if isinstance(error, Moved) and error.epoch == wire.MAILBOX_IS_FULL:
             epoch = error.epoch
-        self._note_given_back(origin, envelope.target, envelope.id)
-        if envelope.kind == wire.TELL:
-            self._return(origin, host, epoch, envelope)
-        else:
-            self._envelopes.add(origin, [wire.MOVED, envelope.id, host, epoch])
+        self._return(origin, host, epoch, envelope)
 
     def _note_given_back(self, origin: str, target: str, id_: int) -> None:
         """Return the later messages of this sender too: see `_given_back`."""
@@ -324,9 +319,11 @@ class Inbox:
         self._given_back[origin, target] = max(last, id_) if same_process else id_
 
     def _return(self, origin: str, host: str, epoch: int, envelope: MessageEnvelope) -> None:
-        """Return a tell to its sender, or record a dead letter if the sender is unreachable."""
-        assert envelope.kind == wire.TELL  # the sender of an ask still has it
-        assert (origin, envelope.target) in self._given_back  # so later ones are returned too
+        """Return a message to its host. A tell becomes a dead letter if that is unreachable."""
+        self._note_given_back(origin, envelope.target, envelope.id)
+        if envelope.kind == wire.ASK:  # its host still has it
+            self._envelopes.add(origin, [wire.MOVED, envelope.id, host, epoch])
+            return
         why = (
             f"the message was not accepted here, and its sender, host {origin!r}, cannot be reached"
         )

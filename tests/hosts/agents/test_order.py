@@ -328,6 +328,21 @@ async def test_no_tell_is_lost_when_its_sender_moves_twice_and_then_its_receiver
         assert handled == ["busy", 0]
 
 
+@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.parametrize("kind", KINDS[:3])
+@pytest.mark.parametrize("log_host", ["a", "b"])
+async def test_a_forwarded_mailbox_keeps_the_messages_of_a_moved_sender(size, kind, log_host):
+    async with started(size) as (cluster, log, sender):
+        agents = cluster.hosts["b"].agents
+        await agents.move("log", log_host)
+        log.tell.add("busy", 0.5)
+        await sender.send([(kind, 0), (kind, 1), ("exactly_once", 2)])
+        await agents.move("sender", "b")
+        await agents.move("log", "c")
+        await sleep(3)
+        assert handled == ["busy", 0, 1, 2]
+
+
 async def test_a_host_that_stops_delivers_the_tells_of_its_last_turns():
     async with started(1, sender_class=SlowSender) as (cluster, _, sender):
         sender.tell.send_late()
