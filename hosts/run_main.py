@@ -19,6 +19,7 @@ from types import FrameType
 from typing import Any, Final, TypeVar
 
 from quorate.core.tasks import end_tasks, start_task
+from quorate.hosts import shutdown
 from quorate.hosts.cli.loop import loop_factory
 from quorate.hosts.host import hosts_on
 from quorate.hosts.queues import sigterm
@@ -145,13 +146,9 @@ class _Program:
 
 def _max_wait_s(loop: asyncio.AbstractEventLoop) -> float:
     """Return the longest time that a graceful shutdown can take, plus a margin."""
-    settings = [host.settings for host in hosts_on(loop)]
-    # On a single host, the steps get their time after the handlers.
-    stops_s = (
-        host.client_grace_s + 2 * (host.drain_timeout_s + host.stop_timeout_s) for host in settings
-    )
-    jobs_s = max((workers.grace_s + REPORT_S for workers, _ in sigterm.busy()), default=0)
-    return MAIN_S + jobs_s + max(stops_s, default=0) + MAIN_S + MORE_S
+    jobs_s = max((workers.grace_s for workers, _ in sigterm.busy()), default=0)
+    stops_s = [host.runtime.longest_stop_s(jobs_s) for host in hosts_on(loop)]
+    return MAIN_S + max([jobs_s + REPORT_S, *stops_s]) + MAIN_S + MORE_S
 
 
 def _busy_workers() -> list[sigterm.Drainable]:
@@ -161,11 +158,19 @@ def _busy_workers() -> list[sigterm.Drainable]:
 
 
 async def _drain_handlers() -> None:
-    hosts = [host for host in hosts_on(asyncio.get_running_loop()) if host.state == "running"]
-    await asyncio.gather(
-        *(workers.drain() for workers in _busy_workers()),
-        *(host.runtime.topics.hand_back(host.settings.drain_timeout_s) for host in hosts),
-    )
+    """Begin the stop of the hosts, and let all handlers on this loop finish."""
+    runtimes = [
+        host.runtime for host in hosts_on(asyncio.get_running_loop()) if host.state == "running"
+    ]
+    busy = _busy_workers()
+    of_hosts = [runtime.queues.workers for runtime in runtimes]
+    waits = [workers.drain() for workers in busy if workers not in of_hosts]
+    for runtime in runtimes:
+        runtime.begin_stop(max((workers.grace_s for workers in busy), default=0))
+        waits.append(shutdown.finish_handlers(runtime))
+        if len(runtimes) == 1:  # or steps would begin meanwhile that have too little time left
+            runtime.agents.shutdown.move_early(runtime.settings.drain_timeout_s)
+    await asyncio.gather(*waits)
 
 
 def _hurry() -> None:

@@ -150,14 +150,14 @@ class StoreRpc:
 
     # --- outgoing requests ------------------------------------------------------------------------
 
-    async def announce_stop(self, peers: Iterable[str]) -> None:
+    async def announce_stop(self, peers: Iterable[str], left_s: float) -> None:
         """Tell peers to forward no more updates here, and wait until theirs are answered.
 
         Refusing them is not enough: one that is in flight when the link closes gets no answer.
         """
-        ask = self._plane.group.requests.ask
+        ask, timeout_s = self._plane.group.requests.ask, min(left_s, STOPPING_TIMEOUT_S)
         with suppress(QuorateError):  # an earlier release refuses the request
-            await self._plane.gather(ask(peer, STOPPING, [], STOPPING_TIMEOUT_S) for peer in peers)
+            await self._plane.gather(ask(peer, STOPPING, [], timeout_s) for peer in peers)
 
     async def ask(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
         """Send one request and return its result. Remote errors are raised here."""

@@ -8,6 +8,7 @@ from quorate.hosts.admin.problems import plain
 from quorate.hosts.admin.responses import ok, refuse
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
+from quorate.hosts.health.readiness import not_ready_reason
 
 
 async def readyz(http: web.Request, call: Call, request: Empty) -> web.Response:
@@ -17,24 +18,6 @@ async def readyz(http: web.Request, call: Call, request: Empty) -> web.Response:
     if reason is None:
         return ok({"ready": True, "host": status["host"], "leader": status["leader"]})
     return refuse(plain(503, "NotReady", reason, ready=False, host=status["host"]))
-
-
-def not_ready_reason(status: dict[str, object]) -> str | None:
-    """Return why the host should get no traffic now, or None if it is ready."""
-    if status.get("in_service") is False:
-        reason = status.get("failure") or status.get("state")
-        return f"the host took itself out of service: {reason}"
-    if status.get("role") == "removed":
-        return "the host was removed from the cluster"
-    if status.get("leader") is None:
-        return "no leader is known"
-    if status.get("storage_full"):
-        return "the disk of this host rejects writes, so its state falls behind: make room on it"
-    if status.get("stalled"):
-        return f"the host is stalled: {status['stalled']}"
-    if status.get("ready") is False:
-        return "the host is not ready: it is starting, or its state is behind"
-    return None
 
 
 async def health(http: web.Request, call: Call, request: Empty) -> web.Response:

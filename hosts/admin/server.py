@@ -109,7 +109,7 @@ class AdminServer:
         self._ticking = asyncio.get_running_loop().call_soon(self._tick)
         self._reloading = asyncio.get_running_loop().call_soon(self._reload_tokens)
         self.host.survey.admin_certificates = lambda: self.statistics().get("certificates")
-        self.host.members.departure.redirect = self.redirect_clients
+        self.host.members.clients.redirect = self.redirect_clients
         self._announcing = asyncio.ensure_future(announce(self.host, self.address))
 
     def _reload_tokens(self) -> None:

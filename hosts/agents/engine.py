@@ -35,7 +35,9 @@ _WATCHED_NAMESPACES: Final = frozenset((RUNS, OPEN_RUNS, PLACES))
 BEAT_S: Final = 0.2
 SWEEP_BEATS: Final = 25
 CHECK_S: Final = 0.05
-OWNERS_LEAVE_S: Final = 1.0
+REVOKE_S: Final = 1.0
+REVOKE_MIN_S: Final = 0.1
+"""A stop waits this long for a revocation even at the end of a phase."""
 
 
 class AgentEngine:
@@ -302,9 +304,11 @@ class AgentEngine:
     async def leave(self, timeout_s: float, handlers: asyncio.Task[None]) -> None:
         """Move this host's agents or finish their work. See `AgentShutdown.run`."""
         if not self._stopped:
-            self.parts.activations.is_stopping = True
             await self.shutdown.run(timeout_s, handlers)
-            await self.parts.ownership.leases.leave(OWNERS_LEAVE_S)
+            await self.parts.ownership.leases.leave(self._revoke_s())
+
+    def _revoke_s(self) -> float:
+        return max(REVOKE_MIN_S, min(REVOKE_S, self._context.departure.left_s))
 
     def hurry(self) -> None:
         """Make `leave` wait no longer for running work."""
@@ -350,13 +354,14 @@ class AgentEngine:
             parts.local_runs.stop()  # or the runs would reactivate their agents
             await parts.activations.close()
             await parts.activations.crashes.close()
-            await parts.lease.give_up(1.0)
+            await parts.lease.give_up(self._revoke_s())
 
     async def wait_stopped(self) -> None:
         """Wait until all work has ended. Call `be_quiet` first."""
         parts = self.parts
         await parts.activations.close()
         for part in (
+            self.shutdown,
             parts.calls,
             parts.lease,
             parts.migration,

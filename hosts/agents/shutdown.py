@@ -13,8 +13,9 @@ from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.tasks import start_task
+from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.hosts.agents.migration.quiesce import HAND_OVER_S
+from quorate.hosts.model.departure import Phase
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
 
 POLL_S: Final = 0.02
+TELLS_S: Final = 1.0
+"""How long a stop waits for its last tells, even if the running work took all the time."""
 
 
 @dataclass(eq=False, repr=False)
@@ -34,6 +37,8 @@ class AgentShutdown:
 
     def __post_init__(self) -> None:
         self._now = self.context.group.clock.monotonic
+        self._departure = self.context.departure
+        self._early_move: asyncio.Task[None] | None = None
         self._gate = self.parts.local_runs.gate
 
     async def run(self, timeout_s: float, handlers: asyncio.Task[None]) -> None:
@@ -43,21 +48,26 @@ class AgentShutdown:
             timeout_s: How long running work may take.
             handlers: Ends when the host's clients, jobs and topic handlers have finished.
         """
-        until = self._now() + timeout_s
-        await self.move(timeout_s)
+        departure = self._departure
+        until = self._now() + min(timeout_s, departure.left_s)
+        if self._early_move is not None:
+            await asyncio.wait([self._early_move])
+        await self.move(until - self._now())
         has_time = self._now() < until
         binding = self.parts.migration.last_binding
-        if binding is not None and has_time and not self._gate.is_hurried:
+        if binding is not None and has_time and not departure.is_hurried:
             # Until the others know of the last move, this host must forward their messages.
             await self.parts.migration_target.collect(binding.name, binding.epoch)
         await handlers  # first, because they may wait for runs that no other host continues
+        departure.advance(Phase.FINISHING_STEPS)
         if has_time:
-            until = self._now() + timeout_s
-        self._gate.is_closed = True
+            until = self._now() + min(timeout_s, departure.left_s)
         await self._wait_while(lambda: bool(self._gate.running), until)
         tells = self.parts.calls.guaranteed  # they wait in this host's memory
         await self._wait_while(tells.has_unacknowledged, until)
         await self._finish_mailboxes(until)
+        departure.advance(Phase.DELIVERING_TELLS)
+        until = max(until, self._now() + min(TELLS_S, departure.left_s))
         await self._wait_while(tells.has_unacknowledged, until)  # those of the last turns
         await self.parts.local_runs.interrupt(list(self._gate.running), "its host stopped")
         await self._wait_while(self.parts.calls.router.has_backlog, until)
@@ -77,7 +87,7 @@ class AgentShutdown:
                 if len(self.parts.drain.stranded) >= self._remaining() > 0:
                     why = "no other host can run them"
                     break
-                if self._gate.is_hurried:
+                if self._departure.is_hurried:
                     why = "the shutdown was told not to wait"
                     await asyncio.wait([drain], timeout=HAND_OVER_S)
                     break
@@ -87,6 +97,21 @@ class AgentShutdown:
         if self._remaining() and not isinstance(end, int):
             cause = why if isinstance(end, asyncio.CancelledError) else end
             self.context.on_problem(f"not all agents could be moved: {cause}")
+
+    def move_early(self, timeout_s: float) -> None:
+        """Begin to move the agents while the program still runs, unless it needs this host."""
+        can_leave = self.parts.placement.candidates.others_run_all_classes
+
+        async def move() -> None:
+            await self.move(timeout_s)
+            if not can_leave():  # the others have begun to leave too
+                self.stay()
+
+        if self._early_move is None and can_leave():
+            self._early_move = start_task(self.context.loop, move(), name="move agents")
+
+    async def wait_stopped(self) -> None:
+        await cancel_and_wait([self._early_move] if self._early_move else [])
 
     def _remaining(self) -> int:
         return self.context.group.machine.agents_on_count(self.parts.lease.lease)
@@ -100,7 +125,7 @@ class AgentShutdown:
         """Return why no agent can leave this host now, or an empty string."""
         if self.context.cut_off():
             return "this host cannot reach a majority"
-        if not self.parts.placement.candidates.anyone_else():
+        if not self.parts.placement.candidates.others():
             return "no other host that takes agents can be reached"
         return ""
 
@@ -124,6 +149,6 @@ class AgentShutdown:
 
     async def _wait_while(self, is_busy: Callable[[], bool], until: float) -> None:
         while is_busy() and self._now() < until:
-            if self._gate.is_hurried or self.context.cut_off():  # nothing could be committed
+            if self._departure.is_hurried or self.context.cut_off():  # nothing could be committed
                 return
             await asyncio.sleep(POLL_S)

@@ -65,8 +65,6 @@ class RemoteGroups:
     async def drain(self) -> None:
         """Take no more messages, let the handlers finish, and hand back the other messages."""
         self.is_leaving = True
-        for share in self._shares.values():
-            share.is_leaving = True
         await hand_back_all([*self._shares.values()], self.grace_s)
 
     def interrupt(self) -> None:
@@ -88,7 +86,6 @@ class RemoteGroupConsumer(Consumers):
     def __init__(self, groups: RemoteGroups, which: ConsumerGroupId) -> None:
         super().__init__(groups.process, *which)
         self._groups, self._which, self._link = groups, which, groups.transport.link
-        self.is_leaving = groups.is_leaving
         self.options: dict[str, float] = {}
         """The topic's options, until a host has received them."""
         self._is_asked = False
@@ -100,6 +97,10 @@ class RemoteGroupConsumer(Consumers):
         """Positions that were held when the cluster was replaced. They may name other messages."""
         self._running: asyncio.Task[None] | None = None
         self._waiting: asyncio.Task[bool] | None = None
+
+    @property
+    def is_leaving(self) -> bool:
+        return self._groups.is_leaving
 
     @property
     def is_stopped(self) -> bool:

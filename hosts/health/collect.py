@@ -65,7 +65,7 @@ class HealthCollector:
     async def find(self, timeout_s: float, *, details: bool) -> Findings:
         """Collect the reports that arrive within the timeout. Raises `Stopped`."""
         me, round_s = self._runtime.host_id, timeout_s * ROUND_RATIO
-        own = self._report(details)
+        own = self._report(details, ended=("stopping", "stopped"))
         found = Findings(me, {me: own})
         if own["in_service"]:
             found.agents = await self._agent_counts.take()
@@ -107,7 +107,7 @@ class HealthCollector:
         host, details = args[:2]
         try:
             if host == self._runtime.host_id:
-                reply(self._report(details))
+                reply(self._report(details, ended=("stopped",)))
             else:
                 asked = self._requests.ask_nowait(host, REPORT, args, HAND_ON_S)
                 asked.add_done_callback(lambda done: reply(done.exception() or done.result()))
@@ -117,9 +117,9 @@ class HealthCollector:
                 self._runtime.host_log.tell("problem", text, "warning", same=REPORT)
             reply(NotCommitted(repr(error)))
 
-    def _report(self, details: bool) -> Report:
+    def _report(self, details: bool, ended: tuple[str, ...]) -> Report:
         status = self._status()
-        if status["state"] in ("stopping", "stopped") or self._runtime.driver is None:
+        if status["state"] in ended or self._runtime.driver is None:
             raise Stopped(f"host {status['host']!r} is {status['state']}")
         report = report_of(self._runtime, status)
         report["admin_certificates"] = self.admin_certificates()

@@ -58,12 +58,18 @@ class Findings:
         return [one for one in self.members if one not in self.reports and one not in self.older]
 
     @property
+    def leaving(self) -> list[str]:
+        """The members that are stopping or being removed."""
+        return [host for host, report in self.reports.items() if report.get("leaving")]
+
+    @property
     def leader(self) -> str | None:
         """The leader by its own report, or by its followers' if its release has no reports."""
         named = [
             (report["term"], report["leader"])
             for host, report in self.reports.items()
-            if (report["ready"] or (report.get("stalled") and not report["storage_full"]))
+            if (report["ready"] or report.get("stalled") or report.get("leaving"))
+            and not report["storage_full"]
             and (report["leader"] == host or report["leader"] in self.older)
         ]
         return max(named)[1] if named else None
@@ -212,6 +218,7 @@ STATES: Final = {
     "no_space": "disk full",
     "no_quorum": "no quorum",
     "down": "down",
+    "leaving": "leaving",
     "silent": "no answer",
     "cut_off": "cut off",
     "cut": "link cut",
@@ -457,6 +464,11 @@ def _of_links(found: Findings) -> Iterator[DetectedProblem]:
 
 def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedProblem]:
     disk, contents = report["disk"], report.get("disk_contents", "")
+    if phase := report.get("leaving"):
+        remedy = "It is stopping or being removed. Stop no other host until that is over."
+        yield DetectedProblem(
+            "leaving", [host], f"host {host} is leaving", remedy, f"it is {phase}"
+        )
     if report["storage_full"] or report["stores_full"]:
         remedy = (
             "Free some space, or check whether the disk hangs. The host then resumes automatically."
@@ -506,6 +518,8 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[DetectedProb
         yield DetectedProblem(
             "behind", [host], f"host {host} has no vote yet", remedy, report["waits_for"]
         )
+    elif report["leader"] and report.get("catching_up"):
+        yield DetectedProblem("behind", [host], f"host {host} is catching up", remedy)
     elif updates >= BEHIND_UPDATES:
         what = f"the stores of host {host} are {updates:,} updates behind"
         yield DetectedProblem("behind", [host], what, remedy)

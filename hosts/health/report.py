@@ -47,7 +47,6 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "damaged": runtime.group.machine.is_damaged,
         "paused": runtime.group.is_paused,
         "sync_s": round(runtime.raft.lag.sync_s, 3),
-        "disk_hangs": runtime.raft.disk_hangs,
         "stalled_by_disk": runtime.raft.lag.stalled == SLOW_DISK,
         "stores_full": stores.is_open and stores.replica.log.full,
         "request_ids_ratio": max(

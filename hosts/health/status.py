@@ -9,10 +9,8 @@ from quorate.core.raft.members import Member
 from quorate.core.version import COMMAND_VERSION, VERSION
 from quorate.hosts.backup.records import last_backup_s
 from quorate.hosts.health.history import waiting_lines
+from quorate.hosts.model.departure import Phase
 from quorate.hosts.runtime.runtime import Runtime
-
-# --------------------------------------------------------------------------------------------------
-# Collects a host's local view of the Raft group for `host.status()`, the admin API and the CLI.
 
 
 def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, Any]:
@@ -29,6 +27,9 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         and not node.storage_full
         and not group.stalled
         and not is_removed,
+        "leaving": _leaving(runtime.departure.phase),
+        "catching_up": not group.leads and machine.applied_index < node.follower.catch_up_index,
+        "disk_hangs": runtime.raft.disk_hangs,
         "stalled": group.stalled or None,
         "storage_full": node.storage_full,
         "role": "removed" if is_removed else node.statistics().get("role"),
@@ -48,6 +49,11 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "certificates": runtime.mesh.certificates(),
         "members": [_member(runtime, member) for member in runtime.configuration.members],
     }
+
+
+def _leaving(phase: Phase) -> str | None:
+    """Return what a host that is stopping or being removed does now, as in "handing over"."""
+    return phase.name.lower().replace("_", " ") if Phase.SERVING < phase < Phase.CLOSED else None
 
 
 def _member(runtime: Runtime, member: Member) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from typing import Any
 
 from quorate.core.errors import NotFound
 from quorate.hosts.health.diagnosis import BEHIND_ENTRIES, DetectedProblem, Findings, of_the_asked
+from quorate.hosts.health.readiness import not_ready_reason
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.stores.replica_coverage import find_shortage
 
@@ -19,7 +20,7 @@ async def ok_to_stop(
         if host not in found.members:
             raise NotFound(f"host {host!r} is not a member; members are {', '.join(found.members)}")
         problems = _of_voters(found, host)
-        others = set(found.members) - {host, *found.absent}
+        others = set(found.members) - {host, *found.absent, *found.leaving}
         if short := await find_shortage(runtime, host, others, timeout_s):
             problems.append(DetectedProblem(short.kind, [host], short.what, short.remedy))
     return {
@@ -39,6 +40,8 @@ def _of_voters(found: Findings, host: str) -> list[DetectedProblem]:
     what = f"a majority needs {needed} of the voters, and {linked} would remain without host {host}"
     if len(others) < needed:
         remedy = "Add voters, or accept that the cluster is unavailable while this host is down."
+    elif leaving := ", ".join(sorted(others.intersection(found.leaving))):
+        remedy = f"Wait until these have stopped or left, and are back: {leaving}."
     elif missing := ", ".join(sorted(others - able)):
         remedy = f"Wait until these are up and have caught up: {missing}. See `quorate health`."
     else:
@@ -51,7 +54,8 @@ def _is_caught_up(found: Findings, host: str) -> bool:
     if report is None:  # the first release has no reports, so only a newer leader knows its lag
         works = host in found.older
     else:
-        works = report["ready"] and not report["waits_for"] and not report.get("disk_hangs")
+        works = not_ready_reason(report) is None
+    # The leader also sees a lag that the host has not heard of yet.
     return works and (found.lag(host) or 0) < BEHIND_ENTRIES
 
 

@@ -15,6 +15,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.version import VERSION
 from quorate.hosts.logs.host_log import HostLog
+from quorate.hosts.model.departure import Departure, Phase
 from quorate.hosts.partition.view import HEARD_S
 
 if TYPE_CHECKING:
@@ -38,12 +39,15 @@ ONE_WAY: Final = {"to": "; nothing is received from it", "from": "; it still rea
 class Reporter:
     """Writes the events of one host to its `HostLog`."""
 
-    def __init__(self, host_id: str, host_log: HostLog, now: Callable[[], float]) -> None:
+    def __init__(
+        self, host_id: str, host_log: HostLog, now: Callable[[], float], departure: Departure
+    ) -> None:
         self._host_id, self._now = host_id, now
+        self._departure = departure
         self._host_log = host_log
         self._tell = host_log.tell
         self._leader: str | None = None
-        self._started = self._stopping = False
+        self._started = False
         self._was_led = False
         """Until the first leader is known, absent hosts are starting and cause no warning."""
         self._members: dict[str, Member] = {}
@@ -51,8 +55,6 @@ class Reporter:
         self._full = self._is_removed = False
         self._agents_rest = False
         self.leaders_total = 0
-        self.expects_removal = False
-        """Whether this host has handed over its work in order to be removed."""
         self._absent_until: dict[str, float] = {}
         """Until when each host that has announced a graceful stop is expected to be absent."""
 
@@ -77,9 +79,6 @@ class Reporter:
         self._started = True
         text = f"quorate {VERSION} has started, and listens on {address}"
         self._tell("host.started", text, version=VERSION, address=address)
-
-    def on_stopping(self) -> None:
-        self._stopping = True
 
     def on_end(self, failure: QuorateError | None) -> None:
         if failure is not None:
@@ -129,7 +128,9 @@ class Reporter:
     def on_removed(self, is_removed: bool) -> None:
         if is_removed and not self._is_removed:
             text = "this host was removed from the cluster: stop it, or add it again"
-            self._tell("host.removed", text, "info" if self.expects_removal else "warning")
+            self._tell(
+                "host.removed", text, "info" if self._departure.expects_removal else "warning"
+            )
         self._is_removed = is_removed
 
     def on_notice(self, text: str, *, storage_full: bool) -> None:
@@ -176,7 +177,8 @@ class Reporter:
             self._absent_until[peer] = self._now() + HEARD_S
 
     def _on_partition(self, event: PartitionEvent) -> None:
-        if self._stopping or self._is_removed:  # the others are stopping too, or reject this host
+        # The others may be stopping too, or reject this host.
+        if self._departure.phase >= Phase.HANDING_OVER or self._is_removed:
             return
         status, level = event.status, "warning" if self._was_led else "info"
         for peer in event.peers:
@@ -201,7 +203,7 @@ class Reporter:
 
     def _on_lease_lost(self, lease: int, why: str) -> None:
         text = f"lease {lease} is lost, along with its locks, names and keys: {why}"
-        level = "info" if self._is_removed and self.expects_removal else "warning"
+        level = "info" if self._is_removed and self._departure.expects_removal else "warning"
         self._tell("lease.lost", text, level, lease=str(lease))
 
     def _on_agents_lease(self, state: str) -> None:

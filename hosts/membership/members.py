@@ -60,7 +60,7 @@ class Members(PublicApi):
     Any host can make a change, because it forwards the request to the leader.
     """
 
-    _quorate_hidden = "announce ask_leader departure keep_addresses work"
+    _quorate_hidden = "announce ask_leader clients keep_addresses work"
 
     def __init__(
         self, runtime: Runtime, *, check: Callable[[], None], wait_until: WaitUntil
@@ -72,7 +72,7 @@ class Members(PublicApi):
         self._moved: dict[str, str] = {}
         """New addresses that members reported to this host, to be forwarded to the leader."""
         self._hand_over = HandOver(runtime)
-        self.departure = ClientRedirector(runtime)
+        self.clients = ClientRedirector(runtime)
         self.work = WorkHandOver(runtime)
         runtime.group.versions.on_rejected = runtime.changes.notify
         runtime.group.requests.handle(CHANGE, self._on_change)
@@ -247,7 +247,7 @@ class Members(PublicApi):
         try:
             if not force:
                 await asyncio.gather(
-                    self.departure.before_removing(host_id, timeout_s / 2),
+                    self.clients.before_removing(host_id, timeout_s / 2),
                     self.work.before_removing(host_id, timeout_s / 2, timeout_s),
                 )
                 await self._hand_over.before_removing(host_id, until - now())

@@ -15,6 +15,7 @@ from quorate.core.errors import QuorateError
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.migration.quiesce import work_time_s
+from quorate.hosts.model.departure import Phase
 from quorate.hosts.runtime.runtime import Runtime
 
 HAND_OVER: Final = "work.hand_over"
@@ -30,30 +31,24 @@ class WorkHandOver:
         self._runtime = runtime
         self._tasks = TaskSet(runtime.group.own_loop, "hand over work")
         self._timer = NO_TIMER
-        self._is_closed = False
         runtime.group.requests.handle(HAND_OVER, self._on_request)
         runtime.group.requests.handle(STAY, lambda _, __, reply: reply(self.stay()))
 
     async def run(self, timeout_s: float) -> None:
         """Take no more work, let the handlers finish, and move the agents within the timeout."""
         runtime = self._runtime
-        runtime.reporter.expects_removal = True
+        runtime.departure.expects_removal = True
+        runtime.departure.advance(Phase.FINISHING_WORK)
         await asyncio.gather(runtime.drain_handlers(), runtime.agents.shutdown.move(timeout_s))
 
     def stay(self) -> None:
         """Take work again, because the removal was abandoned."""
         runtime = self._runtime
-        if runtime.reporter.expects_removal and not (self._is_closed or runtime.group.is_removed()):
+        if not runtime.group.is_removed() and runtime.departure.abandon():
             self._timer.cancel()
-            runtime.reporter.expects_removal = False
             runtime.queues.workers.resume()
-            runtime.topics.resume()
+            runtime.topics.wake_groups()
             runtime.agents.shutdown.stay()
-
-    def close(self) -> None:
-        """Never take work again, because the host is stopping or has left."""
-        self._is_closed = True
-        self._timer.cancel()
 
     async def before_removing(self, host_id: str, work_s: float, removal_s: float) -> None:
         """Ask a host to hand over its work. A host that is down or too old is skipped."""
@@ -62,7 +57,7 @@ class WorkHandOver:
         if 2 * sum(map(self._reaches, voters)) <= len(voters):
             return  # the leader will refuse the removal
         # `Host.leave` has handed over its work already.
-        if host_id != runtime.host_id or not runtime.reporter.expects_removal:
+        if host_id != runtime.host_id or not runtime.departure.expects_removal:
             await self._ask(host_id, HAND_OVER, [work_s, removal_s], work_s)
 
     def after_failed_removal(self, host_id: str) -> None:
@@ -91,7 +86,7 @@ class WorkHandOver:
         elif runtime.clock.monotonic() >= until:
             self.stay()
             return
-        if not self._is_closed:
+        if runtime.departure.phase <= Phase.FINISHING_WORK:
             self._timer = runtime.loop.call_later(WATCH_S, self._watch_removal, until)
 
     async def _run_within(self, timeout_s: float) -> None:

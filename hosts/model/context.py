@@ -16,6 +16,7 @@ from quorate.consistency.store.stores import HostStores
 from quorate.core.error_logging import PersistentErrors
 from quorate.core.group.group import Group
 from quorate.core.wire.limits import Lane
+from quorate.hosts.model.departure import Departure
 
 
 class Send(Protocol):
@@ -73,6 +74,7 @@ class AgentContext:
     cluster: str
     group: Group
     loop: asyncio.AbstractEventLoop
+    departure: Departure
     send: Send
     flush: Callable[[], None]
     """Writes queued messages immediately, instead of in the next event loop iteration."""

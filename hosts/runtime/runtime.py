@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, cast
 
 from quorate.consistency.cache.caches import Caches
@@ -61,6 +61,7 @@ from quorate.hosts.membership.addresses import (
 from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
 from quorate.hosts.membership.copied_folders import CopiedFolderCheck
 from quorate.hosts.model.context import AgentContext
+from quorate.hosts.model.departure import Departure, Phase
 from quorate.hosts.partition.stores import PartitionStores
 from quorate.hosts.partition.view import PartitionEvent
 from quorate.hosts.queues.job_service import Jobs
@@ -87,6 +88,7 @@ log = logging.getLogger("quorate")
 
 OnFatal = Callable[[BaseException], None]
 STOPPING = "host.stopping"
+CLOSED = Phase.CLOSED  # checked for every message, and an enum's attributes are slow
 ROUTED = frozenset((RELAY, "req", "res", *AGENT_MESSAGES))
 """The message types that pass through the relay. Raft and the stores use only direct links."""
 
@@ -123,15 +125,11 @@ class Runtime(Hooks):
         self.dependencies = dependencies or HostDependencies()
         self.clock: Clock = self.dependencies.clock
         self._rng = self.dependencies.rng
-        self._quiet = False
-        self.hand_over_stores: Callable[[], Awaitable[None]] | None = None
-        """Run by `close` after the agents' last store update, while the links are still up."""
-        self.is_killed = False
-        """Set by `Host.kill`, to end the wait of `hand_over_stores`."""
+        self.departure = Departure(self.clock.monotonic, settings.stop_timeout_s)
         self._majority_lost_at = math.inf
         self._leader_poll = NO_TIMER
         self.host_log = HostLog(host_id, self.clock, cast(Scheduler, loop))
-        self.reporter = Reporter(host_id, self.host_log, self.clock.monotonic)
+        self.reporter = Reporter(host_id, self.host_log, self.clock.monotonic, self.departure)
         later = loop.call_later
         self.bootstrap = Bootstrap(
             host_id, settings, folder, self.clock, later, self.dependencies.fresh_bytes
@@ -198,7 +196,7 @@ class Runtime(Hooks):
         self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
         self.topics.publisher.cluster = lambda: self.folder.journal.group
         self.topics.events.unreachable = lambda: self.partition.status().unreachable
-        self.queues.workers.on_drain = self.topics.stop_taking
+        self.queues.workers.on_drain = self._on_workers_drain
         self.stores.when_opened.append(self.topics.unsequenced.on_stores_opened)
         self.partition.listeners.append(self._emit_partition)
         self.group.requests.handle(STOPPING, self._on_peer_stopping)
@@ -472,7 +470,7 @@ class Runtime(Hooks):
         A leader does not expire leases immediately. Their holders may have been suspended on the
         same machine and be about to renew them.
         """
-        if not self._quiet and self.driver is not None:
+        if self.departure.phase is not CLOSED and self.driver is not None:
             if self._disruptions is not None:
                 self._disruptions.on_woke()
             self.leases.on_woke()
@@ -494,7 +492,7 @@ class Runtime(Hooks):
         self._malformed = error
 
     def _on_message(self, peer: str, message: dict[str, Any]) -> None:
-        if self._quiet or self.driver is None:
+        if self.departure.phase is CLOSED or self.driver is None:
             return
         if message.get("type") in ROUTED:
             if URGENT in message:  # renewals use the direct link, whatever the current route
@@ -563,7 +561,7 @@ class Runtime(Hooks):
             is_working = heard_at > max(proven_at, self.clock.monotonic() - limit_s)
         self.group.on_quorum(is_working)
         self.reporter.on_removed(self._is_removed())
-        if not self._quiet:
+        if self.departure.phase is not CLOSED:
             self._leader_poll = self.loop.call_later(self.settings.heartbeat_s, self._poll_leader)
 
     def _arrived_peers(self) -> list[str]:
@@ -591,6 +589,21 @@ class Runtime(Hooks):
 
     # --- shutdown ---------------------------------------------------------------------------------
 
+    def longest_stop_s(self, grace_s: float) -> float:
+        """Return how long a stop may take if the jobs of other workers have `grace_s` to finish."""
+        settings = self.settings
+        work_s = max(settings.drain_timeout_s, self.queues.workers.grace_s, grace_s)
+        return settings.client_grace_s + work_s + settings.stop_timeout_s
+
+    def begin_stop(self, grace_s: float = 0.0) -> None:
+        """Count as leaving, with the deadline of `longest_stop_s`. Safe to call twice."""
+        self.departure.begin_stop(self.longest_stop_s(grace_s))
+
+    def _on_workers_drain(self) -> None:
+        if not self.departure.expects_removal:  # as at a SIGTERM that the program does not handle
+            self.begin_stop()
+        self.departure.advance(Phase.FINISHING_WORK)
+
     async def announce_stop(self, timeout_s: float) -> None:
         """Tell the other hosts that this one stops on purpose, so that they do not warn of it."""
         peers = [peer for peer in self._members_to_compare()[0] if self.relay.is_up(peer)]
@@ -613,6 +626,7 @@ class Runtime(Hooks):
 
     def hurry(self) -> None:
         """Make a graceful shutdown interrupt its steps and handlers instead of waiting for them."""
+        self.departure.advance(Phase.FINISHING_WORK)
         self.interrupt_handlers()
         self.agents.hurry()
 
@@ -621,7 +635,7 @@ class Runtime(Hooks):
 
         If `failure` is given, calls raise it. Safe to call twice.
         """
-        self._quiet = True
+        self.departure.advance(CLOSED)
         self.reporter.on_end(failure)
         self._tasks.cancel()
         self.stall_monitor.stop()
@@ -649,21 +663,21 @@ class Runtime(Hooks):
         self._queue_maintenance.stop()
         self.topics.stop()
 
-    async def close(self, *, flush: bool) -> None:
-        """Stop all components and close the folder. With `flush`, persist the state first."""
-        self.reporter.on_stopping()
+    async def end_work(self, *, hand_back: bool) -> None:
+        """End all that may update the stores. With `hand_back`, others need not wait for leases."""
         await self.backups.close()
-        if flush:
+        if hand_back:
             await self.agents.hand_back()  # their last turns may still put jobs and publish
         self._stop_work(None)
         for part in (self.agents, self._queue_maintenance, self.topics):
             await part.wait_stopped()
         self.group.failures.flush()
-        await self.caches.stop(give_up=flush)
-        await self.guards.stop(give_up=flush)
+        await self.caches.stop(give_up=hand_back)
+        await self.guards.stop(give_up=hand_back)
         await self.leases.stop()
-        if self.hand_over_stores is not None:
-            await self.hand_over_stores()
+
+    async def close(self, *, flush: bool) -> None:
+        """Close all that `end_work` has left. With `flush`, persist the state first."""
         await self.compactor.close()
         await self.stores.close(flush=flush)
         self.be_quiet(None)
@@ -683,6 +697,7 @@ def _agent_context(host: Runtime) -> AgentContext:
         cluster=settings.cluster,
         group=host.group,
         loop=host.loop,
+        departure=host.departure,
         send=host.relay.send,
         flush=host.mesh.uncork,
         queued_bytes=host.mesh.queued_bytes,

@@ -7,6 +7,7 @@ from typing import Any
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Timeout, UsageError
 from quorate.core.group.rpc import Reply, answer
+from quorate.hosts.model.departure import Phase
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.stores.replica_coverage import find_shortage
 
@@ -19,16 +20,19 @@ STOP_WAIT_MIN_S = 1.0
 """A stopping host waits this long for its last updates, even if its agents took all the time."""
 
 
-async def hand_over_stores(runtime: Runtime, until: float) -> None:
+async def hand_over_stores(runtime: Runtime) -> None:
     """Wait until other hosts have copies of this host's store data, or warn that they do not."""
-    me, members = runtime.host_id, runtime.configuration.ids
+    me, members, departure = runtime.host_id, runtime.configuration.ids, runtime.departure
+    departure.advance(Phase.COPYING_STORES)
     if not runtime.stores.is_open or len(members) < 2 or runtime.group.is_removed():
         return
     runtime.stores.replica.refuse_updates(refuse=True)
     if runtime.stores.replica.stores():
-        await runtime.stores.parts.request_handler.forward.announce_stop(sorted(members - {me}))
-    left_s = max(STOP_WAIT_MIN_S, until - runtime.clock.monotonic())
-    short = await find_shortage(runtime, me, members - {me}, left_s)
+        forward = runtime.stores.parts.request_handler.forward
+        await forward.announce_stop(sorted(members - {me}), departure.left_s / 2)
+    until = departure.stop_began_at + runtime.settings.drain_timeout_s
+    wait_s = max(STOP_WAIT_MIN_S, until - runtime.clock.monotonic())
+    short = await find_shortage(runtime, me, members - {me}, min(wait_s, departure.left_s))
     # It may have learnt of its removal meanwhile, which had already passed on the data.
     if short and not runtime.group.is_removed():
         runtime.stores.on_problem(

@@ -66,11 +66,11 @@ async def find_shortage(
         last_progress, idle_polls = progress, (idle_polls + 1 if progress == last_progress else 0)
         # Polls are counted, so that a stall of this host's event loop is not blamed on the others.
         is_over = idle_polls * POLL_S >= IDLE_MAX_S or now() - began >= timeout_s
-        if is_over or runtime.is_killed or not up or not can_improve:
+        if is_over or runtime.departure.is_killed or not up or not can_improve:
             break
         await asyncio.sleep(POLL_S)
     # A host that lags may lack the deletes that have emptied a store.
-    if up and heads is not None and not any(lags.values()) and not runtime.is_killed:
+    if up and heads is not None and not any(lags.values()) and not runtime.departure.is_killed:
         until = min(began + timeout_s, now() + IDLE_MAX_S)
         uncovered = [name for name in uncovered if await _has_keys(runtime, host, name, until)]
         if not uncovered:

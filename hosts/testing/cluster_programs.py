@@ -149,7 +149,7 @@ class HostPrograms:
 
 def _is_ending(host: Host, error: BaseException) -> bool:
     """Return whether `error` only says that the host is stopping or has failed."""
-    is_stopping = host._stopping is not None  # pyright: ignore[reportPrivateUsage]
+    is_stopping = host.state == "running" and host.runtime.departure.is_stopping
     return host.state != "running" or (is_stopping and isinstance(error, Stopped))
 
 

@@ -21,6 +21,7 @@ from quorate.core.group.leases import Lease
 from quorate.core.machine.commands import PREFETCH_VERSION, Command
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.model.crashes import has_survived
+from quorate.hosts.model.departure import Phase
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.attempts import HOST_LOST, Claim, FailedAttempt
 from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork
@@ -97,6 +98,10 @@ class GroupConsumer(Consumers):
     @property
     def is_stopped(self) -> bool:
         return self.background.stopped
+
+    @property
+    def is_leaving(self) -> bool:
+        return self.background.context.departure.phase >= Phase.FINISHING_WORK
 
     def check(self) -> None:
         self.background.check()

@@ -99,13 +99,17 @@ class Consumers(ABC):
         self._batch_until = 0.0
         self.prefetch_count = 0
         """How many messages to prefetch, judging by the time that the last one took."""
-        self.is_leaving = False
         self._is_settled = True
         self.notification = AppliedSignal(process.transport.own_loop.create_future)
 
     @property
     @abstractmethod
     def is_stopped(self) -> bool: ...
+
+    @property
+    @abstractmethod
+    def is_leaving(self) -> bool:
+        """Whether this process takes no more messages."""
 
     @abstractmethod
     def check(self) -> None:

@@ -78,7 +78,6 @@ class Topics:
         self._process = Process(context.group, context.loop, context.group.suspects)
         self._delegated = RemoteGroupRequests()
         self.stateless = StatelessWorkers(background, self.delegated)
-        self._is_leaving = False
         self.session = session
 
     @property
@@ -101,7 +100,6 @@ class Topics:
         first, key = self._start_of(topic, place)[0], (topic, rows.id_of(group, pattern))
         if (share := self._known_shares.get(key)) is None:
             share = self._known_shares[key] = GroupConsumer(self._sharing(), topic, group, pattern)
-            share.is_leaving = self._is_leaving
         return Member(share, first, retry, timeout_s)
 
     def delegated(
@@ -237,32 +235,16 @@ class Topics:
 
     # --- shutdown ---------------------------------------------------------------------------------
 
-    def stop_taking(self) -> None:
-        """Claim no more messages. The majority that is needed to hand them back may stop too."""
-        self._set_leaving(is_leaving=True)
-
-    def _set_leaving(self, *, is_leaving: bool) -> None:
-        self._is_leaving = is_leaving
-        for share in self._known_shares.values():
-            share.is_leaving = is_leaving
-
     async def hand_back(self, grace_s: float) -> None:
         """Let handlers finish, and hand back the other messages, in a graceful shutdown."""
-        self.stop_taking()
         if self._shares and not self.background.stopped:
             shares = [*self._shares.values()]
             await self._group.own_loop.bring(partial(hand_back_all, shares, grace_s))
 
     def interrupt(self) -> None:
         """End the grace period of the handlers now."""
-        self.stop_taking()
         for share in self._shares.values():
             share.interrupt()
-
-    def resume(self) -> None:
-        """Let consumer groups take messages again, because the host stays."""
-        self._set_leaving(is_leaving=False)
-        self.wake_groups()
 
     def wake_groups(self) -> None:
         """Start a round of each consumer group, because the host may take messages again."""

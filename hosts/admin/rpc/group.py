@@ -176,7 +176,7 @@ def can_serve(host: Host) -> bool:
     """Return whether the host knows a leader, reaches a majority, keeps up and stays a member."""
     group = host.runtime.group
     serves = group.quorum_reachable and group.leader is not None and not group.is_removed()
-    return serves and not group.stalled and not host.members.departure.is_leaving
+    return serves and not group.stalled and not host.members.clients.is_leaving
 
 
 async def watch(call: Call, space: Space, prefix: str, namespace: str | None, first: int) -> None:

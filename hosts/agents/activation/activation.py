@@ -75,7 +75,6 @@ class ActivationHost(MailboxHost, Protocol):
     crashes: Crashes
     handled_tells: HandledTells
     lease: HostLease
-    is_stopping: bool
     running: dict[Activation, None]
     """The activations that are currently running an exclusive turn."""
     services: Any
@@ -241,7 +240,8 @@ class Activation:
         if record is None:  # the agent has stopped, and has no successor
             return False
         has_lost_lease = self.status is Status.GONE and not self.host.lease.covers(record)
-        return record.epoch > self.epoch or (has_lost_lease and not self.host.is_stopping)
+        is_stopping = self.host.context.departure.is_stopping
+        return record.epoch > self.epoch or (has_lost_lease and not is_stopping)
 
     @property
     def alive(self) -> bool:

@@ -110,8 +110,6 @@ class Activations:
         self.start_shared = start_shared
         self.open_state = self.states.open
         self.services: Any = None
-        self.is_stopping = False
-        """Whether a graceful shutdown has begun. It takes locks and leases from running turns."""
         self.gates: list[Callable[[str], None]] = []
         """Each `gate(name)` raises if the agent may not be activated here now."""
         self.needed_by: list[Callable[[Activation], bool]] = []

@@ -15,6 +15,7 @@ from quorate.core.errors import (
 from quorate.core.overload_errors import NOT_STARTED, RAISED_IN
 from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.activation_protocol import ActivationProtocol
+from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.turn import RUNNING, Turn
 
 GUARANTEED: Final = "guaranteed"
@@ -26,7 +27,7 @@ _COUNTS: Final = "_quorate_counts"
 
 
 class _Host(Protocol):
-    is_stopping: bool
+    context: AgentContext
 
 
 class _HostedActivation(ActivationProtocol, Protocol):
@@ -41,7 +42,8 @@ def counts(turn: Turn, error: BaseException) -> bool:
     if turn.stopped is not None:
         return in_user_code and bool(turn.interrupted_at)  # it exceeded its time limit
     activation = cast(_HostedActivation, turn.activation)
-    if not activation.holds or activation.host.is_stopping:
+    # A stop takes locks and leases from running turns.
+    if not activation.holds or activation.host.context.departure.is_stopping:
         return False
     if isinstance(error, Unavailable) and out_of_reach.get(error) == activation.name:
         return False

@@ -86,10 +86,16 @@ class Candidates:
         record = self.context.group.machine.agent(name)
         return "" if record is None else record.host
 
-    def anyone_else(self) -> bool:
-        """Whether another host that takes agents can be reached."""
-        views = self.pool().views
-        return any(v.reachable and not v.draining and v.id != self.context.host_id for v in views)
+    def others(self) -> list[HostView]:
+        """Return the other hosts that take agents and can be reached."""
+        me = self.context.host_id
+        return [v for v in self.pool().views if v.reachable and not v.draining and v.id != me]
+
+    def others_run_all_classes(self) -> bool:
+        """Return whether `others` can run every class of agent that this host can."""
+        own = self.agent_hosts.rows.get(self.context.host_id)
+        kinds = {kind for view in self.others() for kind in view.classes}
+        return own is not None and kinds.issuperset(own.classes)
 
     # --- choosing ---------------------------------------------------------------------------------
 

@@ -101,7 +101,7 @@ class LocalRuns(Deliveries):
     ) -> None:
         super().__init__(context, this_host)
         self._method_of = method_of
-        self.gate = StepGate[RunningStep, StepRunner](context.group)
+        self.gate = StepGate[RunningStep, StepRunner](context.group, context.departure)
         self._bindings = bindings
         self._live: dict[str, RunExecution] = {}
         self._of: dict[Activation, dict[str, RunExecution]] = {}
@@ -283,10 +283,12 @@ class LocalRuns(Deliveries):
         remedy = "To give steps more time, raise drain_timeout_s, or the timeout of a drain or move"
         if self._context.cut_off():
             remedy = "Its result could not have been saved, because no majority is reachable"
+        if self._context.departure.is_hurried:
+            remedy = "The shutdown was told not to wait"
         for job, runner in steps:
             self._context.on_problem(
                 f"{runner.describe(job)} was interrupted and will start again, because {why}. "
-                + ("The shutdown was told not to wait" if self.gate.is_hurried else remedy)
+                + remedy
             )
         records = (runner.keep_interruption(job, why) for job, runner in steps)
         with suppress(TimeoutError):  # the timeline must not keep the agent here

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.runs.rows import RUNS, read_run
+from quorate.hosts.model.departure import Departure, Phase
 from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
@@ -32,12 +33,8 @@ step_owner: ContextVar[Activation | None] = ContextVar("quorate_step_owner", def
 class StepGate(Generic[Step, Runner]):
     """Decides whether the runs of one host may start steps."""
 
-    def __init__(self, group: Group) -> None:
-        self._group = group
-        self.is_closed = False
-        """Whether the host is stopping, which holds back the steps of all its agents."""
-        self.is_hurried = False
-        """Whether the shutdown was told to wait no longer."""
+    def __init__(self, group: Group, departure: Departure) -> None:
+        self._group, self._departure = group, departure
         self.running: dict[str, dict[Step, Runner]] = {}
         """The running steps, by agent."""
         self._late: set[Step] = set()
@@ -55,13 +52,16 @@ class StepGate(Generic[Step, Runner]):
         self, agent: str, run_id: str, has_timeout: Callable[[], bool], wake: Wake | None
     ) -> bool:
         """Return whether a run may start a step. If not, call `wake` when that may have changed."""
-        if not (self.is_closed or agent in self._moving) or self._is_awaited(agent, run_id):
+        if not self._is_leaving(agent) or self._is_awaited(agent, run_id):
             return True
         if has_timeout() and not self._late.issuperset(self.running.get(agent, ())):
             return True
         if wake is not None:
             self._held.setdefault(agent, {})[wake] = None
         return False
+
+    def _is_leaving(self, agent: str) -> bool:
+        return agent in self._moving or self._departure.phase >= Phase.FINISHING_STEPS
 
     def _is_awaited(self, agent: str, run_id: str) -> bool:
         """Return whether running work needs this run, or one of its ancestors, to continue here."""
@@ -80,7 +80,7 @@ class StepGate(Generic[Step, Runner]):
     def enter(self, agent: str, step: Step, runner: Runner) -> None:
         """Record that a step is running."""
         self.running.setdefault(agent, {})[step] = runner
-        if self.is_closed or agent in self._moving:
+        if self._is_leaving(agent):
             self._late.add(step)
 
     def leave(self, agent: str, step: Step) -> None:
@@ -126,7 +126,7 @@ class StepGate(Generic[Step, Runner]):
 
     def delays(self, agent: str, until: float) -> bool:
         """Return whether an agent has a running step that may still finish before `until`."""
-        has_time = self._group.clock.monotonic() < until and not self.is_hurried
+        has_time = self._group.clock.monotonic() < until and not self._departure.is_hurried
         return has_time and agent in self.running
 
     async def wait_finished(self, agent: str, until: float) -> None:
@@ -138,7 +138,7 @@ class StepGate(Generic[Step, Runner]):
 
     def hurry(self) -> None:
         """End all present and future waits for running steps."""
-        self.is_hurried = True
+        self._departure.is_hurried = True
         while self._finished:
             self._finished.popitem()[1].set()
 

@@ -33,6 +33,7 @@ from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.state.memory import AgentMemory
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
 from quorate.hosts.model.context import AgentSettings
+from quorate.hosts.model.departure import Departure
 from quorate.hosts.model.lifecycle import LifecycleEvent
 from quorate.hosts.model.message import Message
 from quorate.hosts.model.start_spec import spec_of
@@ -138,6 +139,7 @@ class MiniEngine:
             group=host.group,
             loop=loop,
             host_id=host.name,
+            departure=Departure(loop.time, 5.0),
             settings=AgentSettings(),
             on_problem=self.problems.append,
             error_log=host.group.error_log,
@@ -175,7 +177,6 @@ class MiniEngine:
         self.repair_of = restarts.repair_of
         self.on_corrupt = self.parts.health_monitor.on_error
         self.services = self.parts
-        self.is_stopping = False
         self.listeners: list[Callable[[list[Any], list[Any]], None]] = [
             lambda changes, downs: self.parts.reminders.on_applied(changes)
         ]

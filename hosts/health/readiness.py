@@ -1,0 +1,30 @@
+"""Decides whether a host can be relied on, for `/readyz` and `ok-to-stop` alike."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+
+def not_ready_reason(status: Mapping[str, Any]) -> str | None:
+    """Return why a host should get no traffic and not count for a majority, or None if it is ready.
+
+    Args:
+        status: The host's status or health report, which lacks some fields in earlier releases.
+    """
+    if status.get("leaving"):
+        return f"the host is leaving: it is {status['leaving']}"
+    if status.get("in_service") is False:
+        reason = status.get("failure") or status.get("state")
+        return f"the host took itself out of service: {reason}"
+    if status.get("role") == "removed":
+        return "the host was removed from the cluster"
+    if status.get("leader") is None:
+        return "no leader is known"
+    if status.get("storage_full") or status.get("disk_hangs"):
+        return "the disk of this host is full or hangs, so its state falls behind"
+    if status.get("stalled"):
+        return f"the host is stalled: {status['stalled']}"
+    if status.get("ready") is False or status.get("catching_up"):
+        return "the host is not ready: it is starting, or its state is behind"
+    return status.get("waits_for")
