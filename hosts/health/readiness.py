@@ -12,19 +12,21 @@ def not_ready_reason(status: Mapping[str, Any]) -> str | None:
     Args:
         status: The host's status or health report, which lacks some fields in earlier releases.
     """
+    if status.get("role") == "removed":
+        return "the host was removed from the cluster"
     if status.get("leaving"):
         return f"the host is leaving: it is {status['leaving']}"
     if status.get("in_service") is False:
         reason = status.get("failure") or status.get("state")
         return f"the host took itself out of service: {reason}"
-    if status.get("role") == "removed":
-        return "the host was removed from the cluster"
     if status.get("leader") is None:
         return "no leader is known"
-    if status.get("storage_full") or status.get("disk_hangs"):
-        return "the disk of this host is full or hangs, so its state falls behind"
+    if status.get("storage_full"):
+        return "the disk of this host rejects writes, so its state falls behind: make room on it"
     if status.get("stalled"):
         return f"the host is stalled: {status['stalled']}"
+    if status.get("disk_hangs"):
+        return "the disk of this host hangs"
     if status.get("ready") is False or status.get("catching_up"):
         return "the host is not ready: it is starting, or its state is behind"
     return status.get("waits_for")

@@ -1,4 +1,4 @@
-"""A simulated operator, who performs routine operations one at a time as the guides describe.
+"""A simulated operator, who performs routine operations as the guides describe.
 
 A procedure is a generator that yields while it waits, because it acts on several machines and each
 has its own event loop.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Generator
+from itertools import zip_longest
 from typing import TypeVar
 
 import quorate
@@ -17,9 +18,20 @@ from quorate.chaos.virtual.routine.workload import AGENTS
 
 T = TypeVar("T")
 Procedure = Generator[None, None, None]
-OPERATIONS = ("restart", "drain", "move", "replace", "transfer", "upgrade", "compact", "rebalance")
-ON_ONE_HOST = ("restart", "upgrade", "compact")
+OPERATIONS = (
+    "overlap",
+    "restart",
+    "drain",
+    "move",
+    "replace",
+    "transfer",
+    "upgrade",
+    "compact",
+    "rebalance",
+)
+ON_ONE_HOST = ("overlap", "restart", "upgrade", "compact")
 HEALTHY_S = 10.0
+ASK_AGAIN_S = 0.05
 REBALANCE_S = 16.0
 """Long enough for the leader to level the hosts."""
 
@@ -77,14 +89,29 @@ class RoutineOperator:
         while not machine.takes_calls:
             yield
 
-    def _restart(self, machine: Machine, rng: random.Random) -> Procedure:
+    def _prepare_stop(self, machine: Machine) -> Procedure:
         is_alone = len(self._world.machines) == 1
         while not is_alone and not (yield from self._call(machine, lambda host: host.ok_to_stop())):
-            yield
+            yield from self._wait(ASK_AGAIN_S)
         yield from self._stop_calls(machine)
+
+    def _stop_and_start(self, machine: Machine, rng: random.Random) -> Procedure:
         yield from self._stop(machine, rng)
         self._nemesis.start(machine)
         yield from self._wait_serving(machine)
+
+    def _restart(self, machine: Machine, rng: random.Random) -> Procedure:
+        yield from self._prepare_stop(machine)
+        yield from self._stop_and_start(machine, rng)
+
+    def _overlap(self, machine: Machine, rng: random.Random) -> Procedure:
+        """Restart a host, and meanwhile another one as soon as `ok_to_stop` allows that."""
+        yield from self._prepare_stop(machine)
+        procedures = [self._stop_and_start(machine, rng)]
+        if len(self._world.machines) > 1:
+            procedures.append(self._restart(self._other(machine, rng), rng))
+        for _ in zip_longest(*procedures):
+            yield
 
     def _drain(self, machine: Machine, rng: random.Random) -> Procedure:
         asked = rng.choice(self._world.running())
