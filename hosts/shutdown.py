@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.core.errors import QuorateError
 from quorate.core.tasks import start_task
-from quorate.hosts.membership.members import Members
+from quorate.hosts.membership.members import TRANSFER
 from quorate.hosts.model.departure import Phase
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.runtime.stop_signals import on_stop_signal
@@ -58,7 +58,7 @@ async def finish_work(
         await handlers
 
 
-async def hand_over(runtime: Runtime, members: Members) -> None:
+async def hand_over(runtime: Runtime) -> None:
     """Release the host's locks and session lease, and transfer its leadership."""
     async with _at_most(min(runtime.settings.stop_timeout_s, runtime.departure.left_s)):
         await runtime.compactor.stop()
@@ -66,6 +66,6 @@ async def hand_over(runtime: Runtime, members: Members) -> None:
         with suppress(QuorateError):
             await runtime.leases.revoke_session(timeout=REQUEST_S)
         if runtime.group.leads and len(runtime.configuration.voters) > 1:
-            with suppress(QuorateError):
-                await members.transfer(None, REQUEST_S)
+            with suppress(QuorateError):  # `Members.transfer` refuses calls by now
+                await runtime.group.requests.ask(runtime.host_id, TRANSFER, [None], REQUEST_S)
         await runtime.announce_stop(REQUEST_S)

@@ -8,6 +8,7 @@ the lease ends, or continue when the host returns.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
@@ -39,6 +40,8 @@ class AgentShutdown:
         self._now = self.context.group.clock.monotonic
         self._departure = self.context.departure
         self._early_move: asyncio.Task[None] | None = None
+        self._is_running = False
+        """Whether `run` has begun, so that the program needs no more agents here."""
         self._gate = self.parts.local_runs.gate
 
     async def run(self, timeout_s: float, handlers: asyncio.Task[None]) -> None:
@@ -48,7 +51,7 @@ class AgentShutdown:
             timeout_s: How long running work may take.
             handlers: Ends when the host's clients, jobs and topic handlers have finished.
         """
-        departure = self._departure
+        departure, self._is_running = self._departure, True
         until = self._now() + min(timeout_s, departure.left_s)
         if self._early_move is not None:
             await asyncio.wait([self._early_move])
@@ -104,10 +107,11 @@ class AgentShutdown:
 
         async def move() -> None:
             await self.move(timeout_s)
-            if not can_leave():  # the others have begun to leave too
-                self.stay()
+            await self._wait_while(lambda: not self._is_running and can_leave(), math.inf)
+            if not (self._is_running or self._departure.is_hurried):
+                self.stay()  # the others have begun to leave too
 
-        if self._early_move is None and can_leave():
+        if self._early_move is None and not self._is_running and can_leave():
             self._early_move = start_task(self.context.loop, move(), name="move agents")
 
     async def wait_stopped(self) -> None:
