@@ -93,6 +93,9 @@ class RoutineOperator:
         is_alone = len(self._world.machines) == 1
         while not is_alone and not (yield from self._call(machine, lambda host: host.ok_to_stop())):
             yield from self._wait(ASK_AGAIN_S)
+        voters = set(machine.live_host.configuration.voters)
+        if not is_alone and 2 * len(voters - {machine.id, *self._nemesis.out}) <= len(voters):
+            self._world.find(f"ok_to_stop approves {machine.id}, whose stop ends the majority")
         yield from self._stop_calls(machine)
 
     def _stop_and_start(self, machine: Machine, rng: random.Random) -> Procedure:
@@ -106,10 +109,12 @@ class RoutineOperator:
 
     def _overlap(self, machine: Machine, rng: random.Random) -> Procedure:
         """Restart a host, and meanwhile another one as soon as `ok_to_stop` allows that."""
-        yield from self._prepare_stop(machine)
         procedures = [self._stop_and_start(machine, rng)]
         if len(self._world.machines) > 1:
-            procedures.append(self._restart(self._other(machine, rng), rng))
+            second = self._other(machine, rng)
+            yield from self._stop_calls(second)  # now, so that its stop follows the answer at once
+            procedures.append(self._restart(second, rng))
+        yield from self._prepare_stop(machine)
         for _ in zip_longest(*procedures):
             yield
 

@@ -1,6 +1,5 @@
 """The subject `routine`: seeded runs, its injected bug, and what its checker notices."""
 
-import asyncio
 import logging
 import os
 from dataclasses import replace
@@ -13,7 +12,7 @@ from quorate.chaos.virtual.routine.subject import draw_options
 from quorate.chaos.virtual.seeds import BatchOptions
 from quorate.core.errors import Timeout
 from quorate.core.group.kv import KV
-from quorate.hosts.health import stop_check
+from quorate.hosts.health import status
 from quorate.hosts.queues.handler_runner import Worker
 from quorate.hosts.runtime.runtime import Runtime
 
@@ -83,10 +82,8 @@ def test_a_job_without_a_grace_period_is_found(monkeypatch):
 
 
 def test_a_wrong_answer_of_ok_to_stop_is_found(monkeypatch):
-    monkeypatch.setattr(stop_check, "_is_caught_up", lambda *_: True)
-    monkeypatch.setattr(stop_check, "_are_linked", lambda *_: True)
-    monkeypatch.setattr(stop_check, "find_shortage", lambda *_: asyncio.sleep(0))
-    assert BATCH.run(short_run("overlap")).verdict == "broken"
+    monkeypatch.setattr(status, "_leaving", lambda _: None)
+    assert "ok_to_stop approves" in BATCH.run(short_run("overlap")).findings[0]
 
 
 def test_a_warning_is_found(monkeypatch):

@@ -255,8 +255,8 @@ def test_phases_that_keep_their_limits_keep_the_deadline(work_s, stop_timeout_s,
 
 EXPERIMENT = """
 hosts = 3
-duration = "2 s"
-timeline = ["at 1 s restart b"]
+duration = "3 s"
+timeline = ["at 1 s restart b", "at 2 s restart a"]
 expect = ["Reports.ping calls never stop"]
 
 [[operations]]
