@@ -424,6 +424,15 @@ class KV:
     ) -> Followed[V]: ...
 
 class Registry:
+    def keep_registered(
+        self,
+        name: str,
+        value: Any,
+        meta: Any = None,
+        *,
+        holder: str | None = None,
+        timeout: float | None = None,
+    ) -> Name: ...
     def register(
         self,
         name: str,
@@ -488,6 +497,9 @@ class Registry:
         after: int | None = None,
         from_revision: int | None = None,
     ) -> Watch[V]: ...
+    def follow(
+        self, prefix: str = "", *, type: TypeForm[V] = ..., timeout: float | None = None
+    ) -> Followed[V]: ...
 
 class Leases:
     def grant(

@@ -40,6 +40,7 @@ LEASES_PER_MESSAGE_MAX = 1000
 TOGETHER_RATIO = 0.5
 """A keepalive also renews the leases that are due within this fraction of their renewal period."""
 REVOKED: Final = "it was revoked"
+STOPPED: Final = "the host stopped"
 
 
 class Lease(PublicApi):
@@ -134,8 +135,8 @@ class Leases(PublicApi):
     """
 
     _quorate_hidden = (
-        "drop holds_shorter_than keep lose_all now on_gone on_leader on_lost "
-        "on_snapshot_installed on_woke require revoke_session stop undoing"
+        "drop holds_shorter_than keep keepers lose_all now on_gone on_leader on_lost "
+        "on_snapshot_installed on_woke require resume revoke_session session_ttl_s stop undoing"
     )
 
     def __init__(
@@ -148,7 +149,9 @@ class Leases(PublicApi):
     ) -> None:
         self._group = group
         self.undoing = BackgroundReleases(group)
-        self._session_ttl_s = session_ttl_s
+        self.keepers = TaskSet(group.own_loop, "name keeper")
+        """The tasks that keep names registered. Cancelling one releases its name."""
+        self.session_ttl_s = session_ttl_s
         self._session: Lease | None = None
         self._granting: asyncio.Task[Lease] | None = None
         self._held: dict[int, tuple[Lease, LeaseValidity]] = {}
@@ -250,6 +253,13 @@ class Leases(PublicApi):
         answer: Any = await self._group.renew(leader, [lease], timeout_s)
         return lease in answer
 
+    async def resume(self, lease: Lease) -> Lease | None:
+        """Hold a lost lease again, as a new object. Return None if the group has ended it."""
+        sent_at = self.now()
+        if await self.keep(lease.id, self._group.seconds(None)):
+            return self._hold(lease.id, lease.ttl, sent_at)
+        return None
+
     def _hold(self, lease: int, ttl_s: float, sent_at: float) -> Lease:
         hold = LeaseValidity(lease, ttl_s, confirmed_at=sent_at)
         held = Lease(self, hold)
@@ -278,7 +288,7 @@ class Leases(PublicApi):
         if self._session is not None and not self._session.lost:
             return self._session
         if self._granting is None or self._granting.done():
-            granting = self.grant(self._session_ttl_s, timeout=timeout)
+            granting = self.grant(self.session_ttl_s, timeout=timeout)
             self._granting = self._group.own_loop.create_task(granting, "session lease")
             self._granting.add_done_callback(retrieve_error)
         session: Lease = await shield(self._granting)
@@ -320,7 +330,8 @@ class Leases(PublicApi):
                 lease.become_lost()
 
     async def revoke_session(self, *, timeout: float | None = None) -> None:
-        """Revoke the session lease, if there is one, which releases everything attached to it."""
+        """Release the kept names, and revoke the session lease with everything attached to it."""
+        self.keepers.cancel()
         if self._session is not None and not self._session.lost:
             await self.revoke(self._session, timeout=timeout)
 
@@ -452,7 +463,8 @@ class Leases(PublicApi):
         all_tasks: list[asyncio.Task[Any] | None] = [self._stream, self._granting, *self._asking]
         tasks = [task for task in all_tasks if task is not None]
         await cancel_and_wait(tasks)
-        self.lose_all("the host stopped")
+        self.lose_all(STOPPED)
+        await cancel_and_wait(self.keepers)
         await self.undoing.stop()
 
     def statistics(self) -> dict[str, object]:

@@ -1,4 +1,4 @@
-"""`kv.follow(prefix)`: an in-memory copy of a key range that keeps itself up to date.
+"""`kv.follow` and `registry.follow`: an in-memory copy of a range that keeps itself up to date.
 
 The copy lists the keys and then watches from that revision. A key never reverts to an older value,
 and readers in any thread see each revision atomically. Updates stop when the last reference to the
@@ -26,7 +26,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.group.kv_results import Record
 from quorate.core.group.large_values import Collected
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, as_type
@@ -37,8 +36,8 @@ from quorate.core.typed import V
 
 PAGE_KEYS: Final = 1000
 AGAIN_S: Final = 0.5
-ReadPage = Callable[[str, int], Awaitable[Page[Record]]]
-"""(after, limit)"""
+ReadPage = Callable[[str, int], Awaitable[Page[Any]]]
+"""Takes (after, limit). Each row is a tuple that begins with a key and its value."""
 
 
 class _Keeper:
@@ -58,7 +57,7 @@ class _Keeper:
         """The cursor of each page. A page already includes the changes before its cursor."""
 
     async def load(self) -> None:
-        pages: list[Page[Record]] = []
+        pages: list[Page[Any]] = []
         after, limit, group_changes = "", PAGE_KEYS, self._transport.group_changes
         while after is not None:
             try:
@@ -71,12 +70,12 @@ class _Keeper:
         self._page_ends = [page.after for page in pages if page.after is not None]
         self._page_cursors = [page.cursor for page in pages]
         self.values = {
-            row.key: self._converted(row.key, row.value) for page in pages for row in page
+            key: self._converted(key, value) for page in pages for key, value, *_ in page
         }
         self.cursor, self._loaded_in = pages[0].cursor, group_changes
 
-    async def keep(self, prefix: str, watch: Callable[[int], Watch]) -> None:
-        error_log, what = self._transport.error_log, f"the reload of kv.follow({prefix!r:.60})"
+    async def keep(self, what: str, watch: Callable[[int], Watch]) -> None:
+        error_log = self._transport.error_log
         try:
             while True:
                 with suppress(Compacted, Collected, ConfigError, Unavailable):
@@ -131,11 +130,12 @@ class _Keeper:
 
 
 class Followed(Mapping[str, V]):
-    """A read-only mapping of full keys to values that keeps itself up to date.
+    """A read-only mapping of full keys or names to values that keeps itself up to date.
 
-    Get one from `KV.follow`, and read it from any thread without `await`. It keeps its last
-    contents while the cluster is unreachable. Reading raises `Stopped` once the mapping, its host
-    or its client is closed, and `ConfigError` until a rejected client is accepted again.
+    Get one from `KV.follow` or `Registry.follow`, and read it from any thread without `await`. It
+    keeps its last contents while the cluster is unreachable. Reading raises `Stopped` once the
+    mapping, its host or its client is closed, and `ConfigError` until a rejected client is accepted
+    again.
 
     With `type`, reading a value that cannot be converted raises `WrongType` or `Unreadable` until
     its key is corrected or deleted. So do `copy`, `items` and `values`. The previous value is never
@@ -209,7 +209,7 @@ class Followed(Mapping[str, V]):
 
     def close(self) -> None:
         """Stop updating the mapping. Later reads raise `Stopped`."""
-        self._keeper.ended = Stopped("this copy was closed: call kv.follow() for another")
+        self._keeper.ended = Stopped("this copy was closed: call follow() for another")
         self._stop()
 
 
@@ -219,11 +219,13 @@ async def follow(
     read: ReadPage,
     watch: Callable[[int], Watch],
     kind: type[V] | None = None,
+    method: str = "kv.follow",
 ) -> Followed[V]:
     """Load the keys with a prefix, and keep them up to date with `watch(cursor)`."""
     keeper = _Keeper(transport, read, kind)
     await keeper.load()
-    task = transport.own_loop.create_task(keeper.keep(prefix, watch), "kv.follow")
+    what = f"the reload of {method}({prefix!r:.60})"
+    task = transport.own_loop.create_task(keeper.keep(what, watch), method)
 
     def stop() -> None:
         with suppress(RuntimeError):  # the loop is closed

@@ -7,20 +7,25 @@ unregisters with its epoch cannot remove a later binding of the same name.
 from __future__ import annotations
 
 from typing import Any, NamedTuple
+from weakref import WeakValueDictionary
 
 from quorate.core import codec
+from quorate.core.error_logging import log
 from quorate.core.errors import UsageError
 from quorate.core.group.kv import Level
-from quorate.core.group.leases import Lease, Leases
+from quorate.core.group.leases import REVOKED, STOPPED, Lease, Leases
+from quorate.core.group.mirror import Followed, follow
+from quorate.core.group.name_keeper import NameKeeper
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision, set_value_type
 from quorate.core.machine import commands, patterns, results
 from quorate.core.machine.commands import Policy
+from quorate.core.machine.limits import LEASE_ATTACHMENTS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.pagination import Page, Pages
 from quorate.core.retry import Retry
-from quorate.core.typed import UNTYPED, TypeForm, V
+from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 from quorate.core.value_checks import check_text
 
 LIST_NAMES_MAX = 10_000
@@ -57,6 +62,10 @@ def name_of(row: Registration, outcome: str = "registered") -> Name:
     )
 
 
+def _encode_meta(meta: Any) -> bytes:
+    return b"" if meta is None else codec.encode_value(meta)
+
+
 class Registry:
     """A registry of names for service discovery. Available as `host.registry`.
 
@@ -65,15 +74,69 @@ class Registry:
 
     Example:
         ```python
-        await host.registry.register("search:1", "10.0.0.4:9000", {"zone": "a"})
-        found = await host.registry.whereis("search:1", level="linearizable")
-        print(found.value, found.epoch)
+        await host.registry.keep_registered("search/1", "10.0.0.4:9000", {"zone": "a"})
+        members = await host.registry.follow("search/")
+        print(members["search/1"])
         ```
     """
 
-    def __init__(self, group: GroupTransport, leases: Leases) -> None:
+    def __init__(self, group: GroupTransport, leases: Leases, holder: str | None = None) -> None:
         self._group = group
         self._leases = leases
+        self._holder = holder
+        self._keepers: dict[str, NameKeeper] = {}
+        self._leased_names = WeakValueDictionary[str, Lease]()
+        """The lease of each name that `register` has bound, to log the names that are lost."""
+
+    async def keep_registered(
+        self,
+        name: str,
+        value: Any,
+        meta: Any = None,
+        *,
+        holder: str | None = None,
+        timeout: float | None = None,
+    ) -> Name:
+        """Register a name, and keep it registered for as long as this host or client runs.
+
+        If the name is lost, as after a long pause, it is registered again as soon as it is free.
+        It is never taken from a different holder. `unregister` or a graceful stop releases it at
+        once. If this call fails or is cancelled, the name is not kept.
+
+        Args:
+            name: The name to register.
+            value: Any supported value, such as an address.
+            meta: Metadata, which `update_meta` can change later.
+            holder: An identity that only this process and its restarts use, such as a pod's name.
+                The call takes the name over from an earlier process with the same identity. A host
+                has one by default. A client without one waits for the earlier lease to expire.
+            timeout: Seconds to wait for the cluster and for the name to be free. Defaults to
+                `timeout_s` plus twice the session lease, which outlasts a crashed holder.
+
+        Returns:
+            The first binding. A later one has a higher epoch.
+
+        Raises:
+            NameTaken: A different holder still has the name after `timeout`.
+            UsageError: This host or client already keeps the name.
+            Unavailable: The cluster did not confirm the registration in time.
+        """
+        if check_text(name, "a name") in self._keepers and not self._keepers[name].task.done():
+            raise UsageError(f"this process already keeps the name {name!r}: unregister it first")
+        holder = self._holder if holder is None else check_text(holder, "a holder")
+        seconds = self._group.seconds(timeout)
+        if timeout is None:
+            seconds += 2 * self._leases.session_ttl_s
+        keeper = self._keepers[name] = NameKeeper(
+            self._group, self._leases, name, codec.encode_value(value), _encode_meta(meta), holder
+        )
+        try:
+            return name_of(await keeper.wait_registered(seconds))
+        except BaseException:
+            keeper.task.cancel()
+            if self._keepers.get(name) is keeper:
+                del self._keepers[name]
+            raise
 
     async def register(
         self,
@@ -87,7 +150,9 @@ class Registry:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Name:
-        """Bind a name to a value.
+        """Bind a name to a value, once. For service discovery, use `keep_registered`.
+
+        If the lease is lost, so is the name, and a warning is logged.
 
         Args:
             name: The name to register.
@@ -114,7 +179,7 @@ class Registry:
         seconds = self._group.seconds(timeout)
         held = await self._leases.session(timeout=seconds) if lease is None else lease
         encoded = codec.encode_value(value)
-        encoded_meta = b"" if meta is None else codec.encode_value(meta)
+        encoded_meta = _encode_meta(meta)
         command = commands.name_register(
             name, encoded, encoded_meta, self._leases.require(held), on_conflict
         )
@@ -123,7 +188,29 @@ class Registry:
             SCOPE + name, command, size_bytes, seconds, request_id, retry
         )
         _, outcome, row = results.raise_for(answer, f"register {name!r}")
+        if outcome != "existing":
+            self._leased_names.pop(name, None)
+            if isinstance(held, Lease):
+                self._track(name, held)
         return name_of(Registration(*row), outcome)
+
+    def _track(self, name: str, lease: Lease) -> None:
+        self._leased_names[name] = lease
+        if len(self._leased_names) > LEASE_ATTACHMENTS_MAX:  # others may have unregistered them
+            del self._leased_names[next(iter(self._leased_names))]
+        lease.when_lost(self._log_lost_names)
+
+    def _log_lost_names(self, why: str) -> None:
+        names = [name for name, lease in self._leased_names.items() if lease.lost == why]
+        for name in names:
+            del self._leased_names[name]
+        if names and why not in (REVOKED, STOPPED):
+            log.warning(
+                "these names are lost with their lease (%s): %.2000s. To register a name again "
+                "automatically, use registry.keep_registered()",
+                why,
+                names,
+            )
 
     async def unregister(
         self,
@@ -135,6 +222,9 @@ class Registry:
         retry: Retry | int | None = None,
     ) -> bool:
         """Remove a name's binding.
+
+        If this host or client keeps the name registered, it stops doing so, and removes only its
+        own binding, whatever the epoch.
 
         Args:
             name: The name to unregister.
@@ -151,11 +241,15 @@ class Registry:
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
         check_text(name, "a name")
+        if keeper := self._keepers.pop(name, None):
+            return await keeper.release(timeout=timeout, request_id=request_id, retry=retry)
         command = commands.name_unregister(name, epoch)
         _, _, answer = await self._group.once.propose(
             SCOPE + name, command, len(name), timeout, request_id, retry
         )
-        return results.raise_for(answer, f"unregister {name!r}")[1] > 0
+        _, removed_epoch = results.raise_for(answer, f"unregister {name!r}")
+        self._leased_names.pop(name, None)
+        return removed_epoch > 0
 
     async def update_meta(
         self,
@@ -185,7 +279,7 @@ class Registry:
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
         check_text(name, "a name")
-        encoded = b"" if meta is None else codec.encode_value(meta)
+        encoded = _encode_meta(meta)
         command = commands.name_update_meta(name, encoded, epoch)
         size_bytes = len(name) + len(encoded)
         _, _, answer = await self._group.once.propose(
@@ -324,4 +418,31 @@ class Registry:
         """
         return set_value_type(
             self._group.watch("name", prefix, None, first_revision(after, from_revision)), type
+        )
+
+    async def follow(
+        self, prefix: str = "", *, type: TypeForm[V] = UNTYPED, timeout: float | None = None
+    ) -> Followed[V]:
+        """Load the names with a prefix into a mapping that keeps itself up to date.
+
+        Args:
+            prefix: The prefix of the names. By default all names are loaded.
+            type: The type to convert each value to. `Followed` says what happens to other values.
+            timeout: Seconds to wait for each page of names. Defaults to the host's `timeout_s`.
+
+        Returns:
+            A read-only mapping of names to their values, which can be read without `await`.
+
+        Raises:
+            Unavailable: The cluster did not answer in time.
+        """
+        return await follow(
+            self._group,
+            prefix,
+            lambda after, limit: self.list(
+                prefix=prefix, after=after, limit=limit, level="linearizable", timeout=timeout
+            ),
+            lambda cursor: self.watch(prefix, after=cursor),
+            check_type(type),
+            "registry.follow",
         )

@@ -151,6 +151,7 @@ class _Components:
 
     async def close(self) -> None:
         try:
+            self.leases.keepers.cancel()  # first, so that no new work is sent to this process
             await asyncio.gather(self.jobs.workers.drain(), self.groups.drain())
             self.jobs.workers.close()
             self.groups.stop()

@@ -58,6 +58,8 @@ OTHERWISE = {
     "Host.delete_store": "is an administrative operation, with a request ID",
     "Leases.session": "there is one",
     "Leases.keep": "renews",
+    "Leases.resume": "renews",
+    "Registry.keep_registered": "retries by itself until its timeout",
     "Leases.revoke_session": "goes on when the host stops",
     "Leases.stop": "of this host",
     "Cache.get_or_compute": "computes once by its nature",
