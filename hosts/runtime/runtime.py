@@ -169,7 +169,7 @@ class Runtime(Hooks):
         self.claims = Claims(self.group, self.leases, name=host_id)
         self.guards = Guards(self.group, self.leases)
         self.kv = KV(self.group)
-        self.registry = Registry(self.group, self.leases)
+        self.registry = Registry(self.group, self.leases, holder=f"host {host_id}")
         self.digests = DigestExchange(
             self.group,
             send=self.mesh.send,
@@ -598,6 +598,8 @@ class Runtime(Hooks):
     def begin_stop(self, grace_s: float = 0.0) -> None:
         """Count as leaving, with the deadline of `longest_stop_s`. Safe to call twice."""
         self.departure.begin_stop(self.longest_stop_s(grace_s))
+        if not self.departure.is_killed and self.departure.phase is not CLOSED:
+            self.leases.keepers.cancel()  # first, so that services send this process no new work
 
     def _on_workers_drain(self) -> None:
         if not self.departure.expects_removal:  # as at a SIGTERM that the program does not handle
