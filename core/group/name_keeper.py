@@ -112,6 +112,10 @@ class NameKeeper:
         except NameTaken as error:
             self._obstacle = error
             self._group.error_log.failed(what, error, every_s=self._leases.session_ttl_s)
+        except LeaseExpired:
+            if self._lease is not None:  # a client would learn this only from its next renewal
+                self._leases.on_gone([self._lease.id])
+            raise
         else:
             self._group.error_log.succeeded(what)
             self._is_registered = True

@@ -198,7 +198,7 @@ SHELLS: dict[str, str] = {
     },
     **{
         f"core/group/{name}.py": _CALLERS
-        for name in ("barriers", "mirror", "guard_and_barrier_rows", "id_sequences")
+        for name in ("barriers", "mirror", "name_keeper", "guard_and_barrier_rows", "id_sequences")
     },
     "core/group/history_reader.py": _CALLERS,
     "core/group/shared_updates.py": _CALLERS,
