@@ -1,4 +1,4 @@
-"""Leases that the caller renews, with which a program that uses only HTTP owns agents.
+"""Leases that the caller renews, with which a program that uses only HTTP owns names and agents.
 
 Unlike a lease from `host.leases.grant`, such a lease is not renewed by the host.
 """
@@ -61,7 +61,7 @@ def _lease_id(call: Call, request: OneLease) -> int:
     return int(request.lease)
 
 
-async def _propose(call: Call, scope: str, command: commands.Command) -> list[Any]:
+async def propose(call: Call, scope: str, command: commands.Command) -> list[Any]:
     """Propose a command and return its result. The call's request ID applies within `scope`."""
     group = call.host.runtime.group
     done = await group.once.propose(scope, command, COMMAND_BYTES, call.timeout, call.request_id)
@@ -77,7 +77,7 @@ async def _propose(call: Call, scope: str, command: commands.Command) -> list[An
     statuses=(201,),
 )
 async def grant(call: Call, request: Grant) -> Lease:
-    """Grant a lease with which a client can own agents.
+    """Grant a lease with which a client can own names and agents.
 
     The caller must renew the lease within every `ttl` seconds. The `ttl` is at most one week.
     """
@@ -89,7 +89,7 @@ async def grant(call: Call, request: Grant) -> Lease:
     if request.ttl < TTL_MIN_S:
         raise UsageError(f"ttl must be at least {TTL_MIN_S} seconds, not {request.ttl}")
     command = commands.lease_grant(int(request.ttl * 1000), call.host.runtime.group.new_id())
-    result = results.raise_for(await _propose(call, THING, command), "lease")
+    result = results.raise_for(await propose(call, THING, command), "lease")
     return Lease(str(result[1]), request.ttl)
 
 
@@ -128,6 +128,6 @@ async def revoke(call: Call, request: OneLease) -> Revoked:
     from quorate.core.machine import commands, results
 
     lease = _lease_id(call, request)
-    result = await _propose(call, f"{THING}\0{lease}", commands.lease_revoke(lease))
+    result = await propose(call, f"{THING}\0{lease}", commands.lease_revoke(lease))
     results.raise_for(result, f"lease {lease}")
     return Revoked(str(lease))

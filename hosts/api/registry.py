@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
 from quorate.core.errors import NotFound, QuorateError
 from quorate.hosts.api.call import Call
-from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, LeaseId, Limit, Time, Value
+from quorate.hosts.api.fields import LIST_ITEMS_MAX, After, Count, LeaseId, Limit, Time, Value
 from quorate.hosts.api.formatting import agent_tables, tables
+from quorate.hosts.api.leases import propose
 from quorate.hosts.api.operation import Argument, Command, Operation
 from quorate.hosts.api.pagination import Page, first_of
 
@@ -116,6 +117,68 @@ async def get_name(call: Call, request: OneName) -> dict[str, Any]:
     if found is None:
         raise NotFound(f"no name {request.name!r} is registered")
     return _name(found)
+
+
+class Register(OneName):
+    value: Annotated[Value, "The value, such as an address"]
+    lease: Annotated[LeaseId, "The lease that ends the registration, or 0 for a permanent one"]
+    meta: Annotated[Value, "Metadata"] = None
+    on_conflict: Annotated[
+        Literal["fail", "use_existing", "replace"], "What to do if the name is taken"
+    ] = "fail"
+
+
+@Operation(
+    "names.register",
+    "PUT /v1/names/{name+}",
+    python="Registry.register",
+    client="group.propose",
+    command=Command("register", show="{name} is registered with epoch {epoch}"),
+    response=Name,
+)
+async def register(call: Call, request: Register) -> dict[str, Any]:
+    """Register a name under a lease.
+
+    Returns 409 if the name is taken, and 410 if the lease has ended.
+    """
+    binding = await call.host.registry.register(
+        request.name,
+        request.value,
+        request.meta,
+        on_conflict=request.on_conflict,
+        lease=int(request.lease),
+        **call.change,
+    )
+    return _name(binding)
+
+
+class Unregister(OneName):
+    epoch: Annotated[Count, "Only the registration with this epoch"] = 0
+
+
+class Unregistered(Struct):
+    removed: bool
+
+
+@Operation(
+    "names.unregister",
+    "DELETE /v1/names/{name+}",
+    python="Registry.unregister",
+    client="group.propose",
+    command=Command("unregister", show="{name} is not registered now"),
+)
+async def unregister(call: Call, request: Unregister) -> Unregistered:
+    """Unregister a name.
+
+    `removed` says whether it was registered.
+    """
+    from quorate.core.group.name_registry import SCOPE
+    from quorate.core.machine import commands, results
+
+    # `Registry.unregister` would stop this host from keeping the name, unlike any other host.
+    command = commands.name_unregister(request.name, request.epoch)
+    answer = await propose(call, SCOPE + request.name, command)
+    return Unregistered(results.raise_for(answer, f"unregister {request.name!r}")[1] > 0)
 
 
 # --- Locks and elections --------------------------------------------------------------------------

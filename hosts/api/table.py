@@ -29,6 +29,8 @@ COMMANDS: Final = {
     "kv": ("kv", "read, write and watch keys"),
     "names": ("registry", ""),
     "whereis": ("registry", ""),
+    "register": ("registry", ""),
+    "unregister": ("registry", ""),
     "locks": ("registry", ""),
     "elections": ("registry", ""),
     "lease": ("leases", "grant, renew and revoke leases"),

@@ -26,7 +26,7 @@ GROUPS = {
     "set up a cluster": "demo host certs",
     "read and write data": "kv store topic",
     "run agents and work": "agent chat run queue",
-    "coordinate processes": "names whereis locks elections lease limit breaker",
+    "coordinate processes": "names whereis register unregister locks elections lease limit breaker",
     "monitor and diagnose": "health status statistics clients reachability partition check",
     "maintain the cluster": "member hosts transfer upgrade disk",
     "back up and recover": "backup restore resume recover snapshot snapshots",

@@ -29,6 +29,8 @@ CHANGES: dict[str, tuple[str, object]] = {
     "delete_v1_stores_store_keys_key": ("stores/carts/keys/k?consistency=strong", None),
     "post_v1_leases": ("leases", {"ttl": 60}),
     "post_v1_leases_lease_keepalive": ("leases/{lease}/keepalive", None),
+    "put_v1_names_name": ("names/svc", {"value": 1, "lease": "0"}),
+    "delete_v1_names_name": ("names/svc", None),
     "delete_v1_leases_lease": ("leases/{lease}", None),
     "post_v1_agents": ("agents", {"class": "Till", "name": "till"}),
     "post_v1_agents_name_call": ("agents/till/call", {"method": "pay", "args": [250]}),

@@ -141,6 +141,7 @@ async def _end(ask: Tour) -> None:
     start = {"class": f"{Shop.__module__}:Shop", "name": "y", "owners": [{"lease": lease}]}
     await ask("POST /v1/agents", {**start, "place_within": 60})
     await ask("POST /v1/agents:stop-matching", {"text": "y"})
+    await ask("PUT /v1/names/{name}", {"value": 1, "lease": lease}, name="billing")
     await ask("POST /v1/leases/{lease}/keepalive", lease=lease)
     await ask("POST /v1/queues/{name}/jobs/{id}/cancel", id="nothing")
     await ask("DELETE /v1/runs/{id}", id="nothing")

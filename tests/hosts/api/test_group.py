@@ -47,3 +47,8 @@ async def test_the_command_looks_up_a_name(shell: Shell, host: Host, /, capsys: 
     await host.registry.register("db/main", "port 5432")
     assert await shell.run("whereis", "db/main") == 0
     assert "port 5432" in shell.out
+    assert await shell.run("register", "db/main", '"port 5433"', "0") == 1
+    assert await shell.run("unregister", "db/main") == 0
+    assert await shell.run("register", "db/main", '"port 5433"', "0") == 0
+    assert await shell.run("whereis", "db/main") == 0
+    assert "port 5433" in shell.out

@@ -46,7 +46,7 @@ NOT_OVER_HTTP = {
     ),
     "Its state belongs to a process that stays connected and renews a lease; use a client.": (
         "Host.lock Host.semaphore Host.barrier Host.election Host.limit Host.breaker "
-        "Registry.register Registry.unregister Registry.update_meta Agents.monitor"
+        "Registry.keep_registered Registry.update_meta Agents.monitor"
     ),
     "Another operation does the same, or its response contains the result.": (
         "KV.get KV.cas KV.follow Store.get Store.cas Store.siblings Registry.find Registry.count "
@@ -63,7 +63,7 @@ NOT_OVER_HTTP = {
     ),
     "It follows this host's own copy of a store.": "Store.events Store.versions_seen",
     "HTTP streams only keys, runs and topics; poll the list instead.": (
-        "Registry.watch Agents.watch Partition.events Partition.wait_report"
+        "Registry.watch Registry.follow Agents.watch Partition.events Partition.wait_report"
     ),
 }
 NOT_ON_CLIENTS = {
