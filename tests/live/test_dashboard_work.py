@@ -1,4 +1,4 @@
-"""The dashboard's views of queues, locks, clients and guards, in a real browser."""
+"""The dashboard's views of queues, keys, names, locks, clients and guards, in a real browser."""
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
@@ -29,6 +29,8 @@ async def hold(claim):
 async def nothing_is_in_use(reader):
     for view, where, text in (
         ("Queues", "#queues", "No queue is in use"),
+        ("Keys", "#keys", "has no keys"),
+        ("Names", "#names", "No name is registered"),
         ("Locks", "#elections", "No election has a leader"),
         ("Clients", "#clients", "No client is connected"),
         ("Guards", "#limits", "No rate limit is in use"),
@@ -117,6 +119,34 @@ async def dead_letters_are_retried_and_deleted(reader, a):
     await reader.presses("#outcome button", "Close")
 
 
+async def keys_and_names_are_listed(reader, a, client):
+    markup = "<img src=x onerror=alert(1)>"
+    for number in range(51):
+        await a.kv.put(f"stock/{number:02}", number, retry=AGAIN)
+    await a.kv.put(markup, {"note": markup}, retry=AGAIN)
+    await reader.presses("nav a", "Keys")
+    await reader.sees("#keys tr:first-child [data-head=Key]", markup)
+    await reader.sees("#keys tr:first-child [data-head=Value]", markup)
+    await reader.looks("keys")
+    await reader.presses("button", "Next page")
+    await reader.sees("#keys tr:last-child", "stock/50")
+    await reader.page.fill("#prefix", "stock/07")
+    await reader.sees("#keys tr:only-child", "stock/07")
+
+    await a.registry.register(markup, markup, {"zone": markup}, lease=0, retry=AGAIN)
+    kept = await client.registry.keep_registered("billing/1", "10.0.0.4:9000")
+    await reader.presses("nav a", "Names")
+    for column in ("Name", "Value", "Metadata"):
+        await reader.sees(f"#names tr:first-child [data-head={column}]", markup)
+    await reader.sees("#names tr:first-child", "permanent")
+    await reader.sees("#names [data-key='billing/1'] [data-head=Lease]", str(kept.lease))
+    assert await reader.page.locator("#view img").count() == 0
+    await reader.looks("names")
+    await reader.page.fill("#prefix", "billing/")
+    await client.registry.unregister("billing/1", retry=AGAIN)
+    await reader.sees("#names", "No name starts with “billing/”")
+
+
 async def locks_are_held(reader, a, client, start):
     lock = a.lock("rebuild-index", holder=ODD)
     token = await lock.acquire()
@@ -195,6 +225,7 @@ async def test_the_dashboard_shows_queues_locks_clients_and_guards(tmp_path, mon
         stack.push_async_callback(end_tasks)
         await queues_are_worked_on(reader, a, client, start)
         await dead_letters_are_retried_and_deleted(reader, a)
+        await keys_and_names_are_listed(reader, a, client)
         await locks_are_held(reader, a, client, start)
         await guards_trip(reader, a, client)
         await clients_are_listed(reader, cluster)

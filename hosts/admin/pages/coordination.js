@@ -1,4 +1,4 @@
-// Locks and elections, connected clients, and guards.
+// Keys, names, locks and elections, connected clients, and guards.
 
 /** A table whose rows keep their focus and their open details when other rows come and go. */
 function keyedTable(heads, items, keyOf, cellsOf, empty, id) {
@@ -23,6 +23,32 @@ const unanswered = ({ unanswered: hosts }, what) => hosts.length > 0 && h("p", b
   "A host that is unreachable or runs an earlier release does not report them.");
 const example = (text, code) => [text, " ", h("code", code)];
 const whole = number => h("code", JSON.stringify(number));  // it may exceed 2 ** 53
+
+// --- keys and names ------------------------------------------------------------------------------
+
+const leaseOf = ({ lease }) => lease ? h("code", lease) : null;
+
+// A local read also works without a quorum.
+const keysView = (all, { prefix, after }) => [
+  row(filter("Key starts with", "prefix")),
+  card("Keys", liveOrLast(paged("kv", { prefix, after, level: "local" }), page => [
+    keyedTable(["Key", "Value", "Version", "Revision", "Lease"], page.records, record => record.key,
+      record => [record.key, json(record.value), record.version, whole(record.revision), leaseOf(record)],
+      prefix ? `No key starts with “${prefix}”.` : example(
+        "The default namespace has no keys. A key appears here after", 'await host.kv.put("colour", "green")'),
+      "keys"),
+    pager(page.after)]))];
+
+const namesView = (all, { prefix, after }) => [
+  row(filter("Name starts with", "prefix")),
+  card("Registered names", liveOrLast(paged("names", { prefix, after }), page => [
+    keyedTable(["Name", "Value", "Metadata", "Epoch", "Lease"], page.names, binding => binding.name,
+      binding => [binding.name, json(binding.value), binding.meta == null ? null : json(binding.meta),
+        whole(binding.epoch), leaseOf(binding) ?? "permanent"],
+      prefix ? `No name starts with “${prefix}”.` : example(
+        "No name is registered. A service appears here after",
+        'await host.registry.keep_registered("billing/1", address)'), "names"),
+    pager(page.after)]))];
 
 // --- locks and elections -------------------------------------------------------------------------
 

@@ -2,8 +2,8 @@
 
 const VIEWS = {
   cluster: clusterView, agents: agentsView, stores: storesView, topics: topicsView,
-  queues: queuesView, runs: runsView, locks: locksView, guards: guardsView, clients: clientsView,
-  disk: diskView, partitions: partitionsView, events: eventsView,
+  queues: queuesView, runs: runsView, keys: keysView, names: namesView, locks: locksView,
+  guards: guardsView, clients: clientsView, disk: diskView, partitions: partitionsView, events: eventsView,
 };
 const SIGNS = { ok: "✓", warning: "!", critical: "✕", plain: "…" };
 const STALE_S = 15;
