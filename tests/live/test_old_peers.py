@@ -89,6 +89,24 @@ async def test_every_newer_feature_says_to_upgrade_a_host_of_c28c9a2(old_hosts):
         assert (await queue.describe())["depth"] == 0
 
 
+@pytest.mark.parametrize("commit", SERVING)
+@scenario
+async def test_a_client_keeps_and_follows_names_on_an_old_host(old_hosts, commit):
+    async with (
+        quorate.connect(old_hosts[commit], **PATIENT) as earlier,
+        quorate.connect(old_hosts[commit], **PATIENT) as client,
+    ):
+        members = await client.registry.follow("kept/")
+        await earlier.registry.keep_registered("kept/1", "earlier", holder="pod-1")
+        await client.registry.keep_registered("kept/1", "later", holder="pod-1")
+        await until(lambda: members == {"kept/1": "later"})
+        await client.registry.unregister("kept/1")
+        await until(lambda: members == {"kept/1": "earlier"})
+        members.close()
+        with pytest.raises(quorate.UsageError, match="upgrade the hosts"):
+            await client.request("names.register", name="n", value=1, lease="0")
+
+
 @scenario
 async def test_a_newer_operation_says_to_upgrade_a_host_of_faa06acc(old_hosts):
     async with quorate.connect(old_hosts["faa06acc"], **PATIENT) as client:

@@ -84,6 +84,23 @@ async def test_nothing_that_a_client_holds_misleads_it(tmp_path, disaster):
         assert client.statistics()["group_changes_total"] == 1
 
 
+@pytest.mark.parametrize("disaster", ["restore", "wipe"])
+@scenario
+async def test_a_kept_name_returns_in_the_new_group(tmp_path, disaster):
+    async with (
+        site_of(tmp_path, disaster) as site,
+        quorate.connect(site.admin, **PATIENT) as client,
+    ):
+        await client.registry.keep_registered("early", 1)
+        await site.checkpoint()
+        await client.registry.keep_registered("late", 2)
+        await site.strike()
+        members = await site.host.registry.follow()
+        await until(lambda: members == {"early": 1, "late": 2})
+        await until(lambda: client.statistics()["leases"]["held"] == 2)
+        members.close()
+
+
 @scenario
 async def test_injected_bug_a_client_that_ignores_the_group_keeps_its_lease(tmp_path, monkeypatch):
     monkeypatch.setattr(ClusterLink, "_change_group", lambda self, found: None)
