@@ -49,10 +49,13 @@ class Cluster(Struct):
     failure: str | None
     waits_for: str | None
     stalled: str | None
+    leaving: Annotated[str | None, "The phase of this host's stop or removal"]
     group: str | None
     ready: bool
     in_service: bool
+    catching_up: bool
     storage_full: bool
+    disk_hangs: bool
     term: int
     commit_index: int
     applied_index: int

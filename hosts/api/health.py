@@ -49,7 +49,8 @@ ready = Operation(
     "GET /readyz",
     about="""Check that the host can serve requests.
 
-    Returns 503 with the reason unless the host knows a leader, has caught up and can write.
+    Returns 503 with the reason unless the host knows a leader, has caught up, can write and
+    is not leaving.
     """,
     python="Host.ready",
     missing={"client": PROBE, "command": PROBE},
