@@ -48,6 +48,7 @@ class HealthCollector:
         self.queues = QueueActivity(runtime.group, runtime.queues, self.clients)
         self._details = DetailCollector(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
+        self.token_problems: dict[str, str] = {}
         self._requests.handle(REPORT, self._on_asked)
         self._requests.handle(
             REACHABILITY, lambda peer, args, reply: reply(runtime.mesh.reachability())
@@ -123,4 +124,5 @@ class HealthCollector:
             raise Stopped(f"host {status['host']!r} is {status['state']}")
         report = report_of(self._runtime, status)
         report["admin_certificates"] = self.admin_certificates()
+        report["token_problems"] = dict(self.token_problems)
         return report | self._details.take() if details else report

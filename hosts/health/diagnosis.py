@@ -228,6 +228,7 @@ STATES: Final = {
     "behind": "behind",
     "disk_low": "disk low",
     "certificate": "certificate",
+    "token_file": "token file",
     "clock": "clock",
     "lasting_error": "failing work",
 }
@@ -280,6 +281,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
         problems = [*_of_the_group(found), *_of_the_absent(found), *_of_links(found)]
         for host, report in sorted(found.reports.items()):
             problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
+            problems += _of_token_files(host, report)
             problems += _of_persistent_errors(host, report)
         problems += _of_rollbacks(found)
         problems += _of_stores(found)
@@ -575,6 +577,13 @@ def _of_certificates(host: str, report: Report) -> Iterator[DetectedProblem]:
             what = f"the changed TLS files of {whose} {host} are not used"
             remedy = "Install a matching certificate and key before the host restarts."
             yield DetectedProblem("certificate", [host], what, remedy, about["problem"])
+
+
+def _of_token_files(host: str, report: Report) -> Iterator[DetectedProblem]:
+    remedy = "Correct the file. Until then, it adds no tokens, and a restart may fail."
+    for path, why in report.get("token_problems", {}).items():
+        what = f"host {host} refuses the token file {path}"
+        yield DetectedProblem("token_file", [host], what, remedy, why)
 
 
 def _of_persistent_errors(host: str, report: Report) -> Iterator[DetectedProblem]:
