@@ -23,6 +23,7 @@ from quorate.hosts.datadir.data_growth import adds_data
 from quorate.hosts.datadir.folder import DataFolder
 from quorate.hosts.datadir.free_pages import free_pages_bytes
 from quorate.hosts.datadir.usage import DiskUsage
+from quorate.hosts.logs.host_log import HostLog
 from quorate.hosts.stores.stores import Stores
 
 HEADROOM: Final = "disk.headroom"
@@ -44,6 +45,7 @@ class DiskReserve:
     disk: DiskUsage
     stores: Stores
     is_up: Callable[[str], bool]
+    host_log: HostLog
 
     def __post_init__(self) -> None:
         self.reserve_bytes = 0
@@ -53,6 +55,7 @@ class DiskReserve:
         self._timer = NO_TIMER
         self._transfer_at = self._scan_at = self._refused_at = -math.inf
         self._raft: RaftDriver | None = None
+        self._is_refusal_logged = False
         self.group.requests.handle(HEADROOM, self._on_report)
         self.group.space.adds_data = lambda command: adds_data(self.group, command)
 
@@ -93,6 +96,7 @@ class DiskReserve:
             self._scan_at = group.clock.monotonic() + SCAN_EVERY_S
             self.disk.refresh()  # so that health can say what uses the disk
         self._set_quota(raft)
+        self._log_refusals()
         self._timer.cancel()
         if self.reserve_bytes or self._reports:  # most simulated disks have no size
             wait_s = LOW_CHECK_S if is_low or self._reports else AMPLE_CHECK_S
@@ -142,6 +146,19 @@ class DiskReserve:
         if is_outgrown and group.leads and now >= self._transfer_at:
             self._transfer_at = now + TRANSFER_EVERY_S
             raft.transfer(majority[0][1], lambda _: None)
+
+    def _log_refusals(self) -> None:
+        """Log the first refused write, and the moment at which there is room again."""
+        if self.is_refusing and not self._is_refusal_logged:
+            self._is_refusal_logged = True
+            text = (
+                "this host refuses new data, because the cluster's disks lack space: delete data, "
+                "or enlarge the disks"
+            )
+            self.host_log.tell("disk.refusing", text, "warning")
+        elif self._is_refusal_logged and not (self.is_refusing or self.group.space.is_full):
+            self._is_refusal_logged = False
+            self.host_log.tell("disk.accepting", "this host accepts new data again")
 
     def _on_report(self, peer: str, args: list[Any], reply: Reply) -> None:
         if args and isinstance(args[0], int | float):

@@ -208,7 +208,9 @@ class Runtime(Hooks):
         self._disruptions: DisruptionMonitor | None = None
         self.history = History(self.group, loop, self.stores, self.agents, self.queues)
         self.disk = DiskUsage(folder, self.stores, self.clock, self._tasks)
-        self.reserve = DiskReserve(self.group, folder, self.disk, self.stores, self.relay.is_up)
+        self.reserve = DiskReserve(
+            self.group, folder, self.disk, self.stores, self.relay.is_up, self.host_log
+        )
         self.compactor = Compactor(self.disk, self.reserve, self.claims, self.host_log)
         self._takers = {
             DIGEST: self.digests.on_message,

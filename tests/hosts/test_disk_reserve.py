@@ -377,3 +377,23 @@ async def test_a_stop_releases_a_job_whose_result_is_refused(cluster, beside, /,
     await set_free(cluster, AMPLE, "bc")
     beside(queue.work(produce))
     assert len(await job) == size_bytes
+
+
+@on_three_hosts
+async def test_a_host_logs_when_it_begins_and_ceases_to_refuse(cluster, beside):
+    def logged():
+        events = host.runtime.host_log.recent()
+        return [event["kind"] for event in events if event["kind"].startswith("disk.")]
+
+    host = cluster.hosts["a"]
+    await set_free(cluster, GIB)
+    await host.kv.put("key", 1)
+    assert logged() == []
+    await set_free(cluster, FULL)
+    for _ in range(2):
+        with pytest.raises(StorageFull):
+            await host.kv.put("key", 2)
+        await pause(12)
+        assert logged() == ["disk.refusing"]
+    await set_free(cluster, AMPLE)
+    assert logged() == ["disk.refusing", "disk.accepting"]
