@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import os
 import socket
 import subprocess
@@ -25,6 +26,9 @@ from quorate.core import forks, platform
 from quorate.hosts.stalls.heartbeat_thread import BEAT_S, Heartbeat, HeartbeatThread
 
 PULSE_S: Final = 0.1
+RESTART_MIN_S: Final = 1.0
+RESTART_MAX_S: Final = 60.0
+"""The time between two starts doubles up to this, because a child may fail at every start."""
 READ_BYTES: Final = 1 << 16
 _PROGRAM: Final = f"import sys; sys.path[:0] = sys.argv[2:]; import {__name__} as m; m.main()"
 _PACKAGE_PARENT: Final = str(Path(__file__).parents[3])
@@ -33,18 +37,27 @@ log = logging.getLogger("quorate")
 
 
 class HeartbeatProcess:
-    """The host's side of the child process. If the child fails, `is_ready` stays false."""
+    """The host's side of the child process. While there is no child, `is_ready` is false."""
 
     def __init__(self) -> None:
-        self.is_started = False
+        self._start_at = -math.inf
+        self._backoff_s = RESTART_MIN_S
         self._socket: socket.socket | None = None
         self._child: subprocess.Popen[bytes] | None = None
 
+    def is_start_due(self) -> bool:
+        """Return whether no child runs, and the backoff since the last start has passed."""
+        if self._child is not None and (code := self._child.poll()) is not None:
+            self._give_up(f"the heartbeat process ended with code {code}")
+        return self._child is None and time.monotonic() >= self._start_at
+
     def start(self, standstill_max_s: float) -> None:
         """Start the child, without waiting for it."""
-        self.is_started = True
+        self._start_at = time.monotonic() + self._backoff_s
+        self._backoff_s = min(2 * self._backoff_s, RESTART_MAX_S)
         # In a frozen or embedded interpreter, `sys.executable` would start the application again.
         if not Path(sys.executable or "").name.lower().startswith("python"):
+            self._start_at = math.inf
             return self._give_up(f"{sys.executable!r} is not a Python interpreter")
         command = [sys.executable, "-I", "-S", "-c", _PROGRAM, str(standstill_max_s)]
         try:
@@ -88,6 +101,7 @@ class HeartbeatProcess:
         if self._child is not None:
             self._child.kill()
             self._child.wait()
+            self._child = None
 
 
 def main() -> None:

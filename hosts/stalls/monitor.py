@@ -86,13 +86,13 @@ class StallMonitor:
             heartbeat_thread.close()
 
     def _pulse(self) -> None:
-        """Tell the heartbeat process that the loop runs, and start that process once it is needed.
+        """Tell the heartbeat process that the loop runs, and start that process if it is needed.
 
         It is needed if this host can run agents, and a peer would not stall along with it.
         """
         host, process = self._host, self._heartbeat_process
         self._pulse_timer = host.loop.call_later(PULSE_S, self._pulse)
-        if not process.is_started and host.agents.parts.classes.all():
+        if process.is_start_due() and host.agents.parts.classes.all():
             connected = filter(host.mesh.is_up, self._listeners())
             if any(host.mesh.about(peer).get("folder") not in _local for peer in connected):
                 process.start(host.settings.standstill_max_s)

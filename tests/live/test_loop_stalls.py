@@ -14,6 +14,7 @@ import sys
 import time
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,6 +23,7 @@ from quorate.chaos.live.cluster.links import Condition, ProxyLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses, free_ports
+from quorate.hosts.stalls import heartbeat_process
 from quorate.hosts.stalls.heartbeat_process import HeartbeatProcess
 from tests.certificates import dev_certificates
 from tests.chaos_server import toxiproxy_binary
@@ -194,6 +196,31 @@ async def test_a_dead_or_suspended_host_gets_no_heartbeats(tmp_path, signal_numb
                 return True
 
         await until(has_child_ended)
+
+
+async def test_a_killed_heartbeat_process_is_started_again(tmp_path):
+    async with sleeper_in_a_process(tmp_path) as (_, _, sleeper):
+        killed = await sleeper.heartbeat_process()
+        os.kill(killed, signal.SIGKILL)
+
+        async def has_new_child():
+            return await sleeper.heartbeat_process() not in (None, killed)
+
+        await until(has_new_child)
+
+
+def test_a_heartbeat_process_that_dies_at_once_is_restarted_with_backoff(monkeypatch):
+    clock, starts = SimpleNamespace(monotonic=lambda: now_s), []
+    monkeypatch.setattr(heartbeat_process, "time", clock)
+    monkeypatch.setattr(heartbeat_process, "_PROGRAM", "")
+    process = HeartbeatProcess()
+    for now_s in range(200):
+        if process.is_start_due():
+            starts.append(now_s)
+            process.start(10)
+            process._child.wait()
+    process.close()
+    assert starts == [0, 1, 3, 7, 15, 31, 63, 123, 183]
 
 
 async def test_a_stalled_host_behind_a_silent_proxy_fails_over(tmp_path, toxiproxy_binary):
