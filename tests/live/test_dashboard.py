@@ -122,14 +122,25 @@ async def a_disk_fills(reader, cluster):
     await reader.looks("events")
 
 
+async def is_one_line(reader):
+    assert (await reader.page.locator("#health").bounding_box())["height"] < 70
+
+
 async def the_hosts_die(reader, cluster):
     await reader.presses("nav a", "Cluster")
     await cluster.kill("c")
+    await reader.sees("h1", "host c is down or cut off")
+    await is_one_line(reader)
+    await reader.presses("#health summary", "")
     await reader.sees("#health code", "quorate member remove c")
     await reader.looks("dead-host")
     await cluster.kill("b")
     await reader.sees("h1", "There is no quorum")
     await reader.sees("#host-b", "down")
+    await reader.sees("#health p", "Host b is down")  # it stays expanded
+    await reader.looks("no-quorum-expanded")
+    await reader.presses("#health summary", "")
+    await is_one_line(reader)
     await reader.sees("#local-copy", "may be outdated")
     await reader.looks("no-quorum")
     await cluster.kill("a")

@@ -63,6 +63,7 @@ async def queues_are_worked_on(reader, a, client, start):
     await reader.sees("#queues [data-key=thumbnails] [data-head=Workers]", "1")
     await reader.sees("#queues [data-key=invoices]", "no worker")
     await reader.sees("#health", "ueue 'invoices' has 12 ready jobs and no worker")
+    await reader.presses("#health summary", "")
     await reader.sees("#health a", "Show the queues")
     done = page.locator("#queues [data-key=mail] [data-head=Done]", has_text="/s")
     await done.filter(has_not=page.get_by_text("0/s", exact=True)).wait_for()

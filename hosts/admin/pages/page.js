@@ -8,20 +8,26 @@ const VIEWS = {
 const SIGNS = { ok: "✓", warning: "!", critical: "✕", plain: "…" };
 const STALE_S = 15;
 
-function verdict(level, text, ...more) {
+function heading(level, text) {
   document.title = `${SIGNS[level]} ${text} · quorate`;
-  return h("div.verdict." + level, h("span.sign", { "aria-hidden": true }, SIGNS[level]),
-    h("h1", { "aria-live": "polite" }, text), more);
+  return [h("span.sign", { "aria-hidden": true }, SIGNS[level]),
+    h("h1", { "aria-live": "polite" }, text)];
 }
 
+const verdict = (level, text, ...more) => h("div.verdict." + level, heading(level, text), more);
+
+/** One line on every view, which expands to the whole summary, the problems and their remedies. */
 function healthOf({ level, text, problems }) {
-  return verdict(level, text, folded(problems.map((one, at) => {
-    const remedy = [sentence(one.remedy),
-      one.kind == "queue_unserved" && [" ", link("Show the queues", { view: "queues" })]];
-    if (at) return h("p", h("b", sentence(one.text)), " ", remedy);
-    const rest = one.text.split(": ").slice(1).join(": ");  // the heading shows the first part
-    return h("p", sentence(capital(rest)), " ", remedy);
-  }), 3, "more problem"));
+  return h("details.verdict." + level,
+    h("summary", heading(level, text),
+      h("span.toggle", problems.length ? count(problems.length, "problem") : "")),
+    problems.map((problem, at) => {
+      const remedy = [sentence(problem.remedy),
+        problem.kind == "queue_unserved" && [" ", link("Show the queues", { view: "queues" })]];
+      if (at) return h("p", h("b", sentence(problem.text)), " ", remedy);
+      const rest = problem.text.split(": ").slice(1).join(": ");  // the heading has the first part
+      return h("p", sentence(capital(rest)), " ", remedy);
+    }));
 }
 
 function silence({ value: all, error, at }) {
