@@ -4,6 +4,7 @@
 #   docker compose run --rm cli health
 #   docker compose exec a cat /keys/admin.token    # for https://localhost:7501/, with /keys/ca.pem
 #   docker compose run --rm keys                   # renews certificates without a restart
+#   docker compose run --rm --entrypoint sh keys   # to edit certs/*.token; then run keys again
 #   docker compose down                            # add --volumes to delete data and keys
 # To restart or upgrade, go through the hosts one at a time:
 #   docker compose run --rm cli member ok-to-stop a --wait 300 &&
@@ -41,7 +42,7 @@ x-host: &host
     interval: 5s
     start_period: 30s
   restart: unless-stopped
-  stop_grace_period: 60s # allows time to move agents to other hosts
+  stop_grace_period: 60s # a graceful stop takes up to 45 s
 
 services:
   keys:

@@ -1,6 +1,8 @@
 #!/bin/sh
 # Creates missing certificates and tokens under the current folder, and renews certificates that
 # expire within 90 days. Each host, the command and Prometheus get a folder with only their files.
+# To change a token, edit certs/ROLE.token as docs/guide/security.md describes, and run this again
+# after each step.
 #   HOSTS      the host IDs (default: a b c)
 #   NAMESPACE  the Kubernetes namespace, whose DNS names are added to new certificates
 #   OWNER      the account that the hosts run under, if this script runs as root
@@ -19,7 +21,7 @@ mkdir -p $hosts cli prometheus
 [ -e certs/ca.key ] || quorate certs init
 quorate certs renew --within 90
 for role in admin operate application read; do
-    [ -s "certs/$role.token" ] ||
+    [ -e "certs/$role.token" ] || # an empty file means that the role's tokens were revoked
         python -c "import secrets; print(secrets.token_hex(24))" > "certs/$role.token"
 done
 for id in $hosts; do
@@ -28,8 +30,12 @@ for id in $hosts; do
     cp "certs/$id.pem" "$id/host.pem"
     cp "certs/$id.key" "$id/host.key"
 done
-cp certs/ca.pem certs/*.token cli/
-cp certs/ca.pem certs/read.token prometheus/
+# A host accepts every token of a file, but a caller sends one: the first, without its name.
+for file in certs/*.token; do
+    awk '{ sub(/\r$/, "") } NF && $1 !~ /^#/ { print $1; exit }' "$file" > "cli/${file#certs/}"
+done
+cp certs/ca.pem cli/
+cp certs/ca.pem cli/read.token prometheus/
 if [ -n "${OWNER:-}" ]; then
     chown -R "$OWNER" $hosts cli
     chown -R 65534:65534 prometheus # the account of the Prometheus image

@@ -1,4 +1,5 @@
-# Put alerts.yml next to this file, and the cluster's ca.pem and read.token into /keys.
+# Put alerts.yml next to this file, and the cluster's ca.pem and read.token into /keys. That
+# file must hold one token and no name, as keys.sh writes it into its folder prometheus.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

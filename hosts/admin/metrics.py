@@ -1,7 +1,7 @@
 """Exports a host's status and statistics as Prometheus metrics.
 
-This is the only module that imports prometheus_client. It keeps no state and uses no global
-registry: each scrape reads `status()` and `statistics()`. `*_total` values are counters, other
+This is the only module that imports prometheus_client. It uses no global registry: each scrape
+reads `status()`, `statistics()` and the cluster's health. `*_total` values are counters, other
 numbers are gauges, and strings are omitted. A former name (see `metric_names.py`) is an untyped
 copy.
 """
@@ -9,8 +9,11 @@ copy.
 from __future__ import annotations
 
 import asyncio
+import math
 import tomllib
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import cache
 from itertools import islice
 from pathlib import Path
@@ -28,6 +31,8 @@ from prometheus_client.metrics_core import (
 )
 from prometheus_client.registry import Collector
 
+from quorate.core.errors import Stopped
+from quorate.core.tasks import cancel_and_wait
 from quorate.core.version import VERSION
 from quorate.hosts.admin import metric_names
 from quorate.hosts.admin.json_values import to_json
@@ -37,6 +42,7 @@ from quorate.hosts.api.call import Call
 from quorate.hosts.api.cluster import status_of
 from quorate.hosts.api.fields import Empty
 from quorate.hosts.api.health import Scrape
+from quorate.hosts.health.diagnosis import CRITICAL, KINDS
 
 if TYPE_CHECKING:
     from quorate.hosts.host import Host
@@ -49,6 +55,66 @@ SCRAPER = "X-Prometheus-Scrape-Timeout-Seconds"
 
 RENDERED_QUEUES = 50
 """How many queues a scrape renders before it lets other tasks run."""
+
+SURVEY_TIMEOUT_S = 5.0
+"""The default of `quorate health`, so that both call the same hosts silent."""
+SURVEY_WAIT_S = 0.5
+SURVEY_EVERY_S = 5.0
+SURVEY_VALID_S = 300.0
+
+
+class HealthSampler:
+    """Surveys the cluster's health for the scrapes of one host.
+
+    All scrapes share one survey, so their number does not add traffic. A survey that waits for a
+    silent host continues in the background, and the scrape reports the previous result.
+    """
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._surveys: list[asyncio.Task[None]] = []
+        """The latest survey, if there was one."""
+        self._samples: list[Sample] = []
+        self._sampled_at = -math.inf
+
+    async def samples(self) -> list[Sample]:
+        """Return `quorate_health_problems`, or nothing if the health is unknown."""
+        now = self._host.runtime.clock.monotonic
+        if now() >= self._sampled_at + SURVEY_EVERY_S:
+            if all(survey.done() for survey in self._surveys):
+                self._surveys = [asyncio.create_task(self._survey())]
+            await asyncio.wait(self._surveys, timeout=SURVEY_WAIT_S)
+        return self._samples if now() < self._sampled_at + SURVEY_VALID_S else []
+
+    async def _survey(self) -> None:
+        with suppress(Stopped):
+            verdict = await self._host.survey.health(SURVEY_TIMEOUT_S)
+            # The zeros tell a healthy cluster from one whose health is unknown.
+            counts = Counter(
+                {(kind, "critical" if kind in CRITICAL else "warning", ""): 0 for kind in KINDS}
+            )
+            # With a series for each member, the steps of a rolling restart do not add up.
+            counts.update(
+                (problem["kind"], problem["level"], member)
+                for problem in verdict["problems"]
+                for member in problem["hosts"] or [""]
+            )
+            self._samples = [
+                (
+                    "quorate_health_problems",
+                    (("kind", kind), ("level", level), ("member", member)),
+                    count,
+                )
+                for (kind, level, member), count in counts.items()
+            ]
+            self._sampled_at = self._host.runtime.clock.monotonic()
+
+    async def close(self, app: web.Application) -> None:
+        """End the survey in progress."""
+        await cancel_and_wait(self._surveys)
+
+
+HEALTH = web.AppKey("health", HealthSampler)
 
 
 @cache
@@ -74,13 +140,14 @@ async def scrape(http: web.Request, call: Call, request: Scrape) -> web.Response
     host, names = call.host, request.names
     if names is None and SCRAPER in http.headers:
         names = "all"
+    health = await http.app[HEALTH].samples()
     stalled = await host.survey.stalled.find() if host.status()["in_service"] else None
     if host.status()["in_service"]:
         host.runtime.disk.refresh()
     found = await _statistics_of(host)
     queues = found.get("agents", {}).pop("queues", {})
     families = _host_families(host, {**found, "admin": http.app[COUNTS]()}, names, stalled)
-    text = generate_latest(_Collector(families))
+    text = generate_latest(_Collector([*families, *_families(health, host.id)]))
     text += await _queue_exposition(queues, host.id, names)
     return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST, "Vary": SCRAPER})
 

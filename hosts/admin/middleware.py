@@ -100,7 +100,7 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
             end = response.status
             return response
         finally:
-            who = f"with {request[TOKEN]}" if tokens.accepted else "without a token"
+            who = "without a token" if tokens.is_open else f"with {request[TOKEN]}"
             if len(tokens.accepted) == 1 and not request[TOKEN].name:
                 who = "with the token"
             request.app[TRACE].order(request, operation.name, who, end)
@@ -159,7 +159,7 @@ def _stranger(
         return refuse(
             plain(403, "ForeignOrigin", f"cross-origin requests from {origin} are refused")
         )
-    if not tokens.accepted:
+    if tokens.is_open:
         if not is_loopback(without_port(request.host)):
             trace.refused(request, f"the foreign host name {request.host!r:.100}")
             return refuse(

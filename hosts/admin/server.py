@@ -81,6 +81,8 @@ def application(
         **trace.statistics(),
         **{name: held.status() for name, held in files.items()},
     }
+    health = app[metrics.HEALTH] = metrics.HealthSampler(host)
+    app.on_cleanup.append(health.close)
     app[streams.OPEN] = set()
     app[streams.WATCHES] = set()
     app[endpoint.CLIENTS] = {}
@@ -109,6 +111,7 @@ class AdminServer:
         self._ticking = asyncio.get_running_loop().call_soon(self._tick)
         self._reloading = asyncio.get_running_loop().call_soon(self._reload_tokens)
         self.host.survey.admin_certificates = lambda: self.statistics().get("certificates")
+        self.host.survey.token_problems = self.tokens.problems
         self.host.members.clients.redirect = self.redirect_clients
         self._announcing = asyncio.ensure_future(announce(self.host, self.address))
 
@@ -191,7 +194,7 @@ async def start_server(host: Host, address: str) -> AdminServer:
     settings, files = host.settings, host.settings.admin_tls
     by_role = tokens_by_role(settings.admin_token, settings.admin_tokens or {})
     tokens = Tokens(by_role, settings.admin_token_files)
-    if not tokens.accepted and not is_loopback(name):
+    if tokens.is_open and not is_loopback(name):
         raise ConfigError(
             f"admin address {address!r} is not a loopback address and there is no token: "
             "give one (--admin-token-file), or listen on 127.0.0.1"

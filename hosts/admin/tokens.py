@@ -1,8 +1,9 @@
 """Authenticates bearer tokens, and reloads the token files while the host runs.
 
 Invariants:
-- A file that is unreadable, invalid or half-written leaves the former tokens of its role in use.
-  An API that had tokens therefore never becomes open.
+- A token works only while its file lists it. An invalid file adds no token, and a missing or
+  unreadable file changes nothing.
+- The settings alone decide whether the API is open. Empty files admit nobody, also after a restart.
 - No stream or client connection outlasts its token. Other requests in progress are answered.
 """
 
@@ -15,7 +16,7 @@ from collections.abc import Callable, Generator, Mapping
 from contextlib import contextmanager
 
 from quorate.core.errors import ConfigError
-from quorate.hosts.settings.roles import Token, parse_tokens, read_token_file
+from quorate.hosts.settings.roles import Token, parse_tokens, read_token_file, token_lines
 
 log = logging.getLogger("quorate.admin")
 
@@ -26,15 +27,25 @@ class Tokens:
     Args:
         fixed: One token for each role.
         files: The path of a token file for each role, which replaces that role's fixed token.
+
+    Attributes:
+        is_open: Whether the API needs no token.
+        problems: Why each refused file is not in use, by its path.
     """
 
     def __init__(self, fixed: Mapping[str, str], files: Mapping[str, str]) -> None:
         self._last_read = {role: read_token_file(path) for role, path in files.items()}
         self.files = {role: os.path.abspath(path) for role, path in files.items()}
         self._texts = {**fixed, **self._last_read}
+        """The last valid text of each role."""
+        self._revoked: dict[str, set[str]] = {}
+        """For each role whose file is invalid, the secrets of `_texts` that it no longer lists."""
         self.accepted = parse_tokens(self._texts, files)
-        self._warned_roles: set[str] = set()
+        self.is_open = not self._texts
+        self.problems: dict[str, str] = {}
         self._streams: dict[Callable[[], None], Token] = {}
+        for role, path in self.files.items():
+            _warn_of_surprises(path, self._texts[role])
 
     def find(self, secret: str) -> Token | None:
         """Look a token up with constant-time comparisons. `secret` may hold undecodable bytes."""
@@ -56,25 +67,47 @@ class Tokens:
         for role, path in self.files.items():
             try:
                 self._reload(role, path)
-                self._warned_roles.discard(role)
+                self.problems.pop(path, None)
             except ConfigError as error:
-                if role not in self._warned_roles:
-                    log.warning("the former tokens of %s stay in use: %s", path, error)
-                self._warned_roles.add(role)
+                if path not in self.problems:
+                    log.warning("the token file %s is refused: %s", path, error)
+                self.problems[path] = str(error)
 
     def _reload(self, role: str, path: str) -> None:
         if not os.path.isfile(path):  # opening a pipe would block the event loop
             raise ConfigError("it is missing, or is not a regular file")
         text, previous = read_token_file(path), self._last_read[role]
         self._last_read[role] = text
-        # A file that ends after a whole line may still be growing, so wait for two equal reads.
-        if text != previous or text == self._texts[role]:
+        # A file may be half-written, so wait for two equal reads.
+        if text != previous or (text == self._texts[role] and role not in self._revoked):
             return
-        if self._texts[role].endswith("\n") and not text.endswith("\n"):
-            raise ConfigError("it may be half-written, because it does not end with a line break")
-        self.accepted = parse_tokens({**self._texts, role: text}, self.files)
-        self._texts[role] = text
-        log.info("reloaded the token file %s", path)
-        for disconnect, token in list(self._streams.items()):
-            if token not in self.accepted:
-                disconnect()
+        valid_text = self._texts[role]
+        former, listed = dict(token_lines(valid_text)), dict(token_lines(text))
+        self._revoked[role] = former.keys() - listed
+        try:
+            # Otherwise the last comment, or "#" followed by a leaked token, would become a token.
+            for secret in listed.keys() - former:
+                if secret.startswith("#") and secret.lstrip("#") in valid_text:
+                    raise ConfigError("its only line is a comment: delete that line")
+            parse_tokens({**self._texts, role: text}, self.files)
+            self._texts[role] = text
+            del self._revoked[role]
+            log.info("reloaded the token file %s", path)
+            _warn_of_surprises(path, text)
+        finally:
+            self.accepted = [
+                token
+                for token in parse_tokens(self._texts, self.files)
+                if token.secret.decode() not in self._revoked.get(token.role, ())
+            ]
+            for disconnect, token in list(self._streams.items()):
+                if token not in self.accepted:
+                    disconnect()
+
+
+def _warn_of_surprises(path: str, text: str) -> None:
+    """Warn of a valid file that may not mean what its author thinks."""
+    if not (lines := token_lines(text)):
+        log.warning("the token file %s has no token, so nobody has its role", path)
+    elif lines[0][0].startswith("#"):
+        log.warning('the only line of %s is a token, although it starts with "#"', path)

@@ -10,6 +10,7 @@ from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli import commands
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
+from quorate.hosts.settings.roles import token_lines
 from quorate.hosts.settings.value_checks import checked_path
 
 
@@ -18,7 +19,8 @@ async def run(args: argparse.Namespace) -> int:
     address = args.admin
     if address is None:
         address = os.environ.get("QUORATE_ADMIN") or ADMIN_DEFAULT
-    token = args.token or os.environ.get("QUORATE_TOKEN")
+    # `QUORATE_TOKEN=$(cat FILE)` must keep working while the file has names or several tokens.
+    token = args.token or next(iter(dict(token_lines(os.environ.get("QUORATE_TOKEN", "")))), None)
     ca = args.ca or os.environ.get("QUORATE_CA")
     if ca == "" and token:
         echo("quorate: QUORATE_CA is empty, so only https:// addresses use TLS", error=True)

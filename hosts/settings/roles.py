@@ -65,10 +65,9 @@ def parse_tokens(texts: Mapping[str, str], from_files: Container[str] = ()) -> l
                     "no spaces: secrets.token_urlsafe(32) makes one"
                 )
             # Otherwise swapped columns would make a name the token, and log the real one.
-            if len(name) >= TOKEN_CHARS_MIN:
+            if any(len(word) >= len(secret) for word in name.split()):
                 raise ConfigError(
-                    f"write each {role} token first, and then a name of fewer than "
-                    f"{TOKEN_CHARS_MIN} characters"
+                    f"write each {role} token first, and then a name that is shorter than the token"
                 )
             tokens.append(Token(secret.encode(), role, name))
     if len({token.secret for token in tokens}) < len(set(tokens)):
@@ -77,11 +76,12 @@ def parse_tokens(texts: Mapping[str, str], from_files: Container[str] = ()) -> l
 
 
 def token_lines(text: str) -> list[tuple[str, str]]:
-    """Return (token, name) for each line of a token file, or one empty token if it has none."""
+    """Return (token, name) for each line of a token file that is not a comment."""
     lines: list[tuple[str, str]] = re.findall(r"(\S+)[ \t]*(.*\S|)", text)
-    if len(lines) > 1:  # the only token of a file has always been allowed to start with "#"
-        lines = [line for line in lines if not line[0].startswith("#")]
-    return lines or [("", "")]
+    # The only token of a file has always been allowed to start with "#".
+    if len(lines) == 1 and len(lines[0][0]) >= TOKEN_CHARS_MIN:
+        return lines
+    return [line for line in lines if not line[0].startswith("#")]
 
 
 def read_token_file(path: str) -> str:

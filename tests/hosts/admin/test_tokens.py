@@ -1,4 +1,4 @@
-"""Token files are reloaded, unless they are invalid or half-written."""
+"""A token works only while its file lists it, and an API with a token file is never open."""
 
 import pytest
 
@@ -18,23 +18,68 @@ def tokens(file):
     return Tokens({"admin": ADMIN}, {"read": str(file)})
 
 
-@pytest.mark.parametrize(
-    "text",
-    [None, "", "\n", NEW[:18], f"{NEW}\nshort\n", f"{ADMIN}\n", f"a-name-before-the-token {NEW}\n"],
-)
-def test_a_bad_file_keeps_the_former_tokens_and_is_logged_once(file, tokens, text, caplog):
-    before = tokens.accepted
-    file.unlink()
-    if text is not None:
-        file.write_text(text)
+def settle(tokens):
     for _ in range(5):
         tokens.on_tick()
-    assert tokens.accepted == before
-    assert caplog.text.count("stay in use") == 1 and "long-secret" not in caplog.text
-    file.write_text(f"#{OLD} old\n{NEW} new\n")
-    tokens.on_tick()
-    tokens.on_tick()
-    assert list(map(str, tokens.accepted)) == ["the token of admin", "the token 'new' of read"]
+    return [token.secret.decode() for token in tokens.accepted if token.role == "read"]
+
+
+@pytest.mark.parametrize(
+    ("text", "secrets"),
+    [
+        (NEW, [NEW]),
+        (f"{NEW} shop-january-2027\n", [NEW]),
+        (f"{NEW} a name of several words, which is longer than the token\r\n", [NEW]),
+        (f"#{OLD} old\n{NEW} new\n", [NEW]),
+        (f"#{NEW}\n", [f"#{NEW}"]),
+        ("", []),
+        ("\n", []),
+        ("# revoked\n", []),
+    ],
+)
+def test_a_valid_file_is_used_also_after_a_restart(file, tokens, text, secrets):
+    file.write_text(text)
+    assert settle(tokens) == secrets and not tokens.problems
+    restarted = Tokens({}, {"read": str(file)})
+    assert settle(restarted) == secrets and not restarted.is_open
+
+
+@pytest.mark.parametrize("kept", [[], [OLD]])
+@pytest.mark.parametrize("rest", [f"{NEW}\nshort\n", f"{ADMIN}\n", f"a-name-before-it {NEW}\n"])
+def test_an_invalid_file_revokes_but_adds_nothing(file, tokens, rest, kept, caplog):
+    file.write_text("\n".join([*kept, rest]))
+    assert settle(tokens) == kept and list(tokens.problems) == [str(file)]
+    file.unlink()
+    assert settle(tokens) == kept and tokens.find(ADMIN).role == "admin"
+    assert "long-secret" not in caplog.text + str(tokens.problems)
+    file.write_text(f"{OLD} old\n")
+    assert settle(tokens) == [OLD] and not tokens.problems
+
+
+@pytest.mark.parametrize("rest", [f"#{OLD} old\n", "#################### tokens\n"])
+def test_a_comment_that_remains_alone_does_not_become_a_token(file, tokens, rest):
+    file.write_text(f"#################### tokens\n{OLD} old\n")
+    assert settle(tokens) == [OLD]
+    file.write_text(rest)
+    assert settle(tokens) == [] and tokens.problems
+
+
+@pytest.mark.parametrize("text", [None, "x" * (2 << 20)], ids=["missing", "unreadable"])
+def test_a_file_that_cannot_be_read_revokes_nothing_and_is_logged_once(file, tokens, text, caplog):
+    file.unlink()
+    if text:
+        file.write_text(text)
+    assert settle(tokens) == [OLD] and tokens.problems
+    assert caplog.text.count("is refused") == 1
+
+
+def test_reloading_one_file_revives_no_token_of_another(file, tmp_path):
+    (other := tmp_path / "other").write_text(ADMIN)
+    tokens = Tokens({}, {"read": str(file), "admin": str(other)})
+    file.write_text("short")
+    assert settle(tokens) == []
+    other.write_text(NEW)
+    assert settle(tokens) == [] and tokens.find(NEW)
 
 
 def test_only_the_removal_of_its_token_ends_a_stream(file, tokens, caplog):
@@ -43,6 +88,6 @@ def test_only_the_removal_of_its_token_ends_a_stream(file, tokens, caplog):
         for text in ("", f"{NEW}\n", *[f"{NEW}\n{OLD} renamed\n"] * 2, f"{NEW}\n"):
             file.write_text(text)
             tokens.on_tick()
-        assert tokens.find(NEW) and not ended and "stay in use" not in caplog.text
+        assert tokens.find(NEW) and not ended and "is refused" not in caplog.text
         tokens.on_tick()
         assert ended and not tokens.find(OLD)
