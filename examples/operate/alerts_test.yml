@@ -4,6 +4,41 @@ rule_files: [alerts.yml]
 tests:
   - interval: 1m
     input_series:
+      - {series: 'quorate_health_problems{job="quorate",host="a",kind="no_space",level="critical",member="b"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateHealthCritical, eval_time: 30m}
+      - alertname: QuorateHealthCritical
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, host: a, kind: no_space}
+            exp_annotations: {summary: "Host a reports the critical problem no_space. Run `quorate health` against it for the remedy."}
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_health_problems{job="quorate",host="a",kind="down",level="warning",member="c"}', values: 0x30 1x30}
+      - {series: 'quorate_health_problems{job="quorate",host="b",kind="down",level="warning",member="c"}', values: 0x30 1x30}
+      - {series: 'quorate_health_problems{job="quorate",host="a",kind="paused",level="warning"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: QuorateHealthWarning, eval_time: 30m}
+      - alertname: QuorateHealthWarning
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, kind: down, member: c}
+            exp_annotations: {summary: "The cluster has the problem down on host c. Run `quorate health` for the remedy."}
+          - exp_labels: {severity: warning, job: quorate, kind: paused}
+            exp_annotations: {summary: "The cluster has the problem paused. Run `quorate health` for the remedy."}
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a:7501"}', values: 1x60}
+      - {series: 'quorate_health_problems{job="quorate",instance="a:7501",kind="down",level="warning"}', values: 0+0x30}
+    alert_rule_test:
+      - {alertname: QuorateHealthUnknown, eval_time: 30m}
+      - alertname: QuorateHealthUnknown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: "a:7501"}
+            exp_annotations: {summary: "a:7501 does not report the cluster's health. Upgrade the host, or read its log."}
+  - interval: 1m
+    input_series:
       - {series: 'up{job="quorate",instance="a:7501"}', values: 1x30 0x30}
     alert_rule_test:
       - {alertname: QuorateHostDown, eval_time: 30m}
@@ -24,37 +59,6 @@ tests:
             exp_annotations: {summary: "No host responds to scrapes. Start the hosts, or check the token and CA certificate of the scrape job."}
   - interval: 1m
     input_series:
-      - {series: 'quorate_partition_reaches_quorum{job="quorate",host="a"}', values: 1x30 0x30}
-    alert_rule_test:
-      - {alertname: QuorateNoQuorum, eval_time: 30m}
-      - alertname: QuorateNoQuorum
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: quorate, host: a}
-            exp_annotations: {summary: "Host a cannot reach a majority. Start the other hosts, or repair the network."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_has_leader{job="quorate",host="a"}', values: 1x30 0x30}
-      - {series: 'quorate_partition_reaches_quorum{job="quorate",host="a"}', values: 1x30 1x30}
-    alert_rule_test:
-      - {alertname: QuorateNoLeader, eval_time: 30m}
-      - alertname: QuorateNoLeader
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: quorate, host: a}
-            exp_annotations: {summary: "Host a has no leader. Run `quorate health` to see what it is waiting for."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_wire_links_up{job="quorate",host="a",peer="b"}', values: 1x30 0x30}
-    alert_rule_test:
-      - {alertname: QuorateLinkDown, eval_time: 30m}
-      - alertname: QuorateLinkDown
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a, peer: b}
-            exp_annotations: {summary: "Host a cannot send to b. Run `quorate reachability` for details."}
-  - interval: 1m
-    input_series:
       - {series: 'quorate_leaders_total{job="quorate",host="a"}', values: 0x30 1+1x30}
     alert_rule_test:
       - {alertname: QuorateLeaderChanges, eval_time: 30m}
@@ -63,36 +67,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate}
             exp_annotations: {summary: "The leader changes frequently. Check for slow disks, slow links and blocked event loops."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_member_lag_entries{job="quorate",host="a",member="b"}', values: 3x30 5000x30}
-    alert_rule_test:
-      - {alertname: QuorateMemberBehind, eval_time: 30m}
-      - alertname: QuorateMemberBehind
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a, member: b}
-            exp_annotations: {summary: "Host b is falling behind the leader. Check its disk and network."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_raft_storage_full{job="quorate",host="a"}', values: 0x30 1x30}
-    alert_rule_test:
-      - {alertname: QuorateDiskFull, eval_time: 30m}
-      - alertname: QuorateDiskFull
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: quorate, host: a}
-            exp_annotations: {summary: "The disk of host a is not accepting writes. Free some space; the host then recovers automatically."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_raft_state_store_engine_free_bytes{job="quorate",host="a"}', values: 5000000000x30 1000x30}
-    alert_rule_test:
-      - {alertname: QuorateDiskLow, eval_time: 30m}
-      - alertname: QuorateDiskLow
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a}
-            exp_annotations: {summary: "Host a has less than 1 GiB of free disk space. Free some space."}
   - interval: 1m
     input_series:
       - {series: 'quorate_sync_seconds_bucket{job="quorate",host="a",le="0.01"}', values: 0+100x30 3000x30}
@@ -130,26 +104,6 @@ tests:
             exp_annotations: {summary: "Over 5% of the strong writes on host a get no response. Run `quorate health`."}
   - interval: 1m
     input_series:
-      - {series: 'quorate_certificate_ends_timestamp_seconds{job="quorate",host="a",certificate="own"}', values: 9000000x30 90000x30}
-    alert_rule_test:
-      - {alertname: QuorateCertificateEnds, eval_time: 30m}
-      - alertname: QuorateCertificateEnds
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a, certificate: own}
-            exp_annotations: {summary: "A certificate (own) of host a expires within 14 days. Run `quorate certs renew`."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_certificate_files_refused{job="quorate",host="a"}', values: 0x30 1x30}
-    alert_rule_test:
-      - {alertname: QuorateCertificateRefused, eval_time: 30m}
-      - alertname: QuorateCertificateRefused
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a}
-            exp_annotations: {summary: "Host a rejected its new TLS files. See its log for the reason."}
-  - interval: 1m
-    input_series:
       - {series: 'quorate_agents_health_loop_lag_seconds{job="quorate",host="a"}', values: 0x30 1x30}
     alert_rule_test:
       - {alertname: QuorateLoopLags, eval_time: 30m}
@@ -160,27 +114,6 @@ tests:
             exp_annotations: {summary: "The event loop of host a is lagging. Its log shows what blocks the loop."}
   - interval: 1m
     input_series:
-      - {series: 'quorate_agents_placing_placer_waiting{job="quorate",host="a"}', values: 0x30 1x30}
-      - {series: 'quorate_is_leader{job="quorate",host="a"}', values: 1x30 1x30}
-    alert_rule_test:
-      - {alertname: QuorateAgentsWait, eval_time: 30m}
-      - alertname: QuorateAgentsWait
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a}
-            exp_annotations: {summary: "Some agents cannot be placed. Add a host that has their class and free capacity."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_agents_given_up_total{job="quorate",host="a"}', values: 0x30 1+1x30}
-    alert_rule_test:
-      - {alertname: QuorateAgentGivenUp, eval_time: 30m}
-      - alertname: QuorateAgentGivenUp
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a}
-            exp_annotations: {summary: "Host a marked an agent as failed after repeated errors. See its log for the name."}
-  - interval: 1m
-    input_series:
       - {series: 'quorate_agents_queues_oldest_seconds{job="quorate",host="a",queue="ocr"}', values: 1x30 1000x30}
     alert_rule_test:
       - {alertname: QuorateQueueStands, eval_time: 30m}
@@ -189,36 +122,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, queue: ocr}
             exp_annotations: {summary: "A job has waited for 15 minutes in ocr. Start more workers."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_runs_suspended{job="quorate",host="a"}', values: 0x30 2x30}
-    alert_rule_test:
-      - {alertname: QuorateRunsSuspended, eval_time: 30m}
-      - alertname: QuorateRunsSuspended
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate}
-            exp_annotations: {summary: "The current code cannot replay some runs. Run `quorate health` for the reasons, and deploy compatible code."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_agents_without_class{job="quorate",host="a"}', values: 0x30 2x30}
-    alert_rule_test:
-      - {alertname: QuorateAgentClassMissing, eval_time: 30m}
-      - alertname: QuorateAgentClassMissing
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate}
-            exp_annotations: {summary: "No host has the class of some agents. Run `quorate health` for its name, and deploy it."}
-  - interval: 1m
-    input_series:
-      - {series: 'quorate_lasting_errors{job="quorate",host="a"}', values: 0x30 1x30}
-    alert_rule_test:
-      - {alertname: QuorateLastingErrors, eval_time: 30m}
-      - alertname: QuorateLastingErrors
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, host: a}
-            exp_annotations: {summary: "Background work on host a keeps failing. Run `quorate health` for the error."}
   - interval: 1m
     input_series:
       - {series: 'quorate_failed_messages_total{job="quorate",host="a"}', values: 0x30 1+1x30}

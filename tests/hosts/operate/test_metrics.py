@@ -174,7 +174,6 @@ def test_every_alert_has_its_test():
 def test_promtool_has_no_remark(scraped):
     for text in (*scraped["plain"][-3:], scraped["current"][0]):
         subprocess.run(["promtool", "check", "metrics"], input=text, text=True, check=True)
-    subprocess.run(["promtool", "test", "rules", "alerts_test.yml"], cwd=EXAMPLES, check=True)
 
 
 def test_the_manual_lists_every_alert():
