@@ -7,8 +7,10 @@
 # Clients connect to https://quorate.default.svc:7501.
 # To add host d, run keys.sh with HOSTS=d, create its secret, copy the last StatefulSet, and run:
 #   quorate member add d quorate-d-0.quorate-peers.default.svc:7400
+# Then raise minAvailable by one.
 # To restart or upgrade, apply the change, and then go through the pods one at a time:
 #   quorate member ok-to-stop a --wait 300 && kubectl delete pod quorate-a-0
+# To restore a backup, see restore.sh.
 apiVersion: v1
 kind: Service
 metadata: {name: quorate-peers}
@@ -29,7 +31,9 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: quorate}
 spec:
-  maxUnavailable: 1
+  # All hosts but one. `maxUnavailable` ignores a StatefulSet that has no pod, so it would allow
+  # the eviction of a second host.
+  minAvailable: 2
   selector: {matchLabels: {app: quorate}}
 ---
 apiVersion: v1
@@ -47,7 +51,7 @@ items:
       template:
         metadata: {labels: {app: quorate, host: a}}
         spec: &pod
-          terminationGracePeriodSeconds: 60 # allows time to move agents to other hosts
+          terminationGracePeriodSeconds: 60 # 5 s of preStop, and a graceful stop of up to 45 s
           automountServiceAccountToken: false
           enableServiceLinks: false
           securityContext:
@@ -92,6 +96,9 @@ items:
               ports:
                 - {name: peers, containerPort: 7400}
                 - {name: admin, containerPort: 7501}
+              lifecycle:
+                # The host stops listening at SIGTERM, so the Services must drop the pod first.
+                preStop: {exec: {command: [sleep, "5"]}}
               startupProbe:
                 httpGet: {path: /livez, port: admin, scheme: HTTPS}
                 periodSeconds: 2
@@ -120,7 +127,7 @@ items:
       volumeClaimTemplates:
         - metadata: {name: data}
           spec:
-            accessModes: [ReadWriteOnce]
+            accessModes: [ReadWriteOnce] # use a block device, never NFS or a similar file system
             resources: {requests: {storage: 10Gi}}
   - apiVersion: apps/v1
     kind: StatefulSet

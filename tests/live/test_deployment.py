@@ -21,7 +21,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+import quorate.sync
 from quorate.core.wire.port_allocator import free_addresses, free_ports
+from quorate.hosts.settings.config import make_settings
 from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, running, wait_for
 from tests.live.measure_failover import call
 from tests.tidy.source import ROOT
@@ -200,3 +202,55 @@ def test_a_deployment_serves_under_its_own_names(tmp_path, platform, embedded):
             assert processes["a"].wait(MAX_WAIT_S) == 0
             client.communicate(b"\n")
         assert client.returncode == 0
+
+
+def test_the_manifest_protects_the_majority_and_the_graceful_stop():
+    *_, budget, sets = load("operate/kubernetes.yaml")
+    assert "maxUnavailable" not in budget["spec"]
+    assert budget["spec"]["minAvailable"] == len(sets["items"]) - 1
+    settings = make_settings({})
+    stop_s = settings.client_grace_s + settings.drain_timeout_s + settings.stop_timeout_s
+    for item in sets["items"]:
+        pod = item["spec"]["template"]["spec"]
+        program, delay_s = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+        assert program == "sleep"
+        assert pod["terminationGracePeriodSeconds"] > int(delay_s) + stop_s
+
+
+KUBECTL = """#!/bin/sh
+# Stands in for kubectl. The volume of host X is the folder data-X.
+shift 2
+echo "$1" >> kubectl.log
+case $1 in
+create) cat > pod.yaml ;;
+exec)
+    volume=$PWD/data-$(sed -n 's/.*claimName: data-quorate-\\(.*\\)-0.*/\\1/p' pod.yaml)
+    sh -ec "$(echo "$7" | sed "s|/data|$volume|; s|sync -f .||")" ;;
+esac
+"""
+
+
+def test_restored_volumes_start_as_a_cluster(tmp_path):
+    with quorate.sync.Host.open(tmp_path / "lost", timeout_s=120) as host:
+        host.kv.put("restored-key", 1)
+        host.backup(tmp_path / "shop.backup")
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/kubectl").write_text(KUBECTL)
+    (tmp_path / "bin/kubectl").chmod(0o700)
+    for folder in ("data-a/host/former", "data-b", "data-c"):
+        (tmp_path / folder).mkdir(parents=True)
+    with Deployment(tmp_path, kubernetes, embedded=False) as cluster:
+        variables = {"NAMESPACE": NAMESPACE, "PATH": f"{tmp_path}/bin:{cluster.env()['PATH']}"}
+        restore = shlex.join(["sh", str(EXAMPLES / "operate/restore.sh")])
+        assert not cluster.succeeds(f"{restore} bin/kubectl", **variables)
+        assert not (tmp_path / "kubectl.log").exists(), "a damaged backup stops no host"
+        assert cluster.succeeds(f"{restore} shop.backup", **variables)
+        assert yaml.safe_load((tmp_path / "pod.yaml").read_text())["kind"] == "Pod"
+        assert list(tmp_path.glob("data-a/before-restore-*/former"))
+
+        assert cluster.succeeds(shlex.join(["sh", str(EXAMPLES / "operate/keys.sh")]), **variables)
+        for host in cluster.hosts:
+            cluster.start(host)
+        ca, token = tmp_path / "cli/ca.pem", (tmp_path / "cli/read.token").read_text().strip()
+        for ip in cluster.ips.values():
+            wait_for(partial(https_get, ip, "quorate", "/v1/kv/restored-key", ca, token), "the key")
