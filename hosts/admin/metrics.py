@@ -32,7 +32,7 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from quorate.core.errors import Stopped
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.version import VERSION
 from quorate.hosts.admin import metric_names
 from quorate.hosts.admin.json_values import to_json
@@ -82,7 +82,7 @@ class HealthSampler:
         now = self._host.runtime.clock.monotonic
         if now() >= self._sampled_at + SURVEY_EVERY_S:
             if all(survey.done() for survey in self._surveys):
-                self._surveys = [asyncio.create_task(self._survey())]
+                self._surveys = [start_task(self._host.runtime.loop, self._survey())]
             await asyncio.wait(self._surveys, timeout=SURVEY_WAIT_S)
         return self._samples if now() < self._sampled_at + SURVEY_VALID_S else []
 

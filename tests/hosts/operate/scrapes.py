@@ -52,4 +52,4 @@ class Scraper:
                 self.series[labels][at_s] = values.get(labels)
             previous = set(values)
             at_s += step_s
-            await asyncio.sleep(began + at_s - loop.time())
+            await asyncio.sleep(began + at_s - loop.time())  # tidy-ok: virtual time
