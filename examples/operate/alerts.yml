@@ -34,7 +34,8 @@ groups:
         annotations:
           summary: "No host responds to scrapes. Start the hosts, or check the token and CA certificate of the scrape job."
       - alert: QuorateLeaderChanges
-        expr: max by (job) (increase(quorate_leaders_total[15m])) > 5
+        # In a rolling restart, each host can cause an election, and counts one more when it starts.
+        expr: max by (job) (increase(quorate_leaders_total[15m])) > 2 * count by (job) (last_over_time(quorate_leaders_total[15m]))
         for: 5m
         labels: {severity: warning}
         annotations:

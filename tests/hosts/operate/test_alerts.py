@@ -31,15 +31,15 @@ def server(tmp_path_factory):
         yield started
 
 
-def recorded(scenario):
-    """Return the series of three hosts during a scenario, and the time of the last scrape."""
+def recorded(scenario, names):
+    """Return the series of the named hosts during a scenario, and the time of the last scrape."""
     scraper, closed = Scraper(), set()
 
     async def record():
-        async with VirtualCluster.local(3) as cluster:
+        async with VirtualCluster.local(len(names)) as cluster:
 
             def targets():
-                return {name: None if name in closed else cluster.hosts[name] for name in "abc"}
+                return {name: None if name in closed else cluster.hosts[name] for name in names}
 
             await cluster.hosts["a"].kv.put("key", 1)
             scraping = asyncio.create_task(scraper.record(targets, NAMES, STEP_S))
@@ -51,9 +51,10 @@ def recorded(scenario):
     return scraper.series, max(map(max, scraper.series.values()))
 
 
-def test_a_slow_rolling_restart_fires_no_alert(server):
+@pytest.mark.parametrize("names", ["abc", "abcde"])
+def test_a_slow_rolling_restart_fires_no_alert(server, names):
     async def restart_each(cluster, closed):
-        for name in "abc":
+        for name in names:
             host = cluster.hosts[name]
             await host.transfer_leadership(name, retry=20)  # each restart needs an election
             while not await host.ok_to_stop(name):
@@ -65,7 +66,7 @@ def test_a_slow_rolling_restart_fires_no_alert(server):
             closed.remove(name)
         await pause(60)
 
-    series, end_s = recorded(restart_each)
+    series, end_s = recorded(restart_each, names)
     # Some host is reported for longer than the 5 minutes of the warning, but no single one is.
     absent = [
         samples
@@ -86,7 +87,7 @@ def test_refused_writes_are_critical_and_a_lost_host_is_a_warning(server):
             await cluster.hosts["a"].kv.put("key", 2)
         await pause(100)
 
-    firing = server.alerts(*recorded(lose_a_host_and_fill_the_disks))
+    firing = server.alerts(*recorded(lose_a_host_and_fill_the_disks, "abc"))
     shown = ("alertname", "severity", "kind", "member")
     assert {tuple(map(alert.get, shown)) for alerts in firing.values() for alert in alerts} == {
         ("QuorateHostDown", "warning", None, None),
