@@ -18,7 +18,7 @@ OMIT :=
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-rest prometheus cpu-times test-python test-replay test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-replay test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -47,15 +47,18 @@ test: $(READY) ## test every layer in five minutes, with real sockets and kill -
 
 test-quick: test
 
-test-rest: $(READY) prometheus ## run the other tests, including kill -9 under load and chaos runs (needs Go)
+test-rest: $(READY) promtool ## run the other tests, including kill -9 under load and chaos runs (needs Go)
 	$(PY) -m quorate chaos install-toxiproxy
 	$(PYTEST) -m "timed and not quick"
 	@$(MAKE) --no-print-directory -j2 test-live test-computed OMIT=quick
 
-prometheus: ## install Prometheus from conda-forge, for the tests of the alerts (needs micromamba)
-	@if ! command -v micromamba >/dev/null; then echo "no micromamba, so Prometheus is not installed"; \
-	elif [ ! -x build/prometheus/bin/prometheus ]; then \
-		micromamba create -q -y -p $(CURDIR)/build/prometheus -c conda-forge "prometheus>=2.34"; fi
+# conda-forge's prometheus has only the server. The package is unpacked, so no service starts.
+promtool: ## unpack promtool from Debian's package, for the tests of the alerts
+	@command -v promtool >/dev/null || [ -x build/promtool/promtool ] || ( \
+		mkdir -p build/promtool && cd build/promtool \
+		&& { apt-get -qq download prometheus || { apt-get -qq update && apt-get -qq download prometheus; }; } \
+		&& dpkg --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/promtool \
+	) || echo "promtool could not be installed, so the tests of the alerts are skipped"
 
 cpu-times: $(READY) ## measure the tests again, so that `make test` omits the expensive ones
 	$(MAKE) --no-print-directory check-rules test test-rest PYTEST="$(PYTEST) --record-cpu-times"
@@ -107,7 +110,7 @@ screenshot: $(READY) ## regenerate the dashboard picture in the README (needs Ch
 
 soak: soak-tests soak-matrix soak-load ## run the next three targets, which takes hours
 
-soak-tests: $(READY) prometheus ## all tests, with tests/slow.txt, 500 kill -9 crashes, more seeds and crash images
+soak-tests: $(READY) promtool ## all tests, with tests/slow.txt, 500 kill -9 crashes, more seeds and crash images
 	$(PY) -m quorate chaos install-toxiproxy
 	QUORATE_SOAK=1 $(PY) -m pytest -m "timed"
 	QUORATE_SOAK=1 $(MAKE) --no-print-directory test-live

@@ -1,11 +1,9 @@
-"""A real Prometheus evaluates the example alerts on series from a virtual cluster."""
+"""`promtool` evaluates the example alerts on series from a virtual cluster."""
 
 import asyncio
 import re
-import subprocess
 
 import pytest
-import yaml
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
@@ -15,24 +13,17 @@ from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.operate.scrapes import Scraper
 from tests.hosts.test_disk_reserve import FULL, set_free
 from tests.live.examples_support import EXAMPLES
-from tests.prometheus import STEP_S, program, prometheus
+from tests.promtool import STEP_S, assert_fired, promtool
 
 pytestmark = pytest.mark.processes
 
 NAMES = set(re.findall(r"quorate_\w+", (EXAMPLES / "operate/alerts.yml").read_text()))
-CASES = yaml.safe_load((EXAMPLES / "operate/alerts_test.yml").read_text())["tests"]
 STOP_S = 45
 START_S = 70
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with prometheus(tmp_path_factory.mktemp("prometheus")) as started:
-        yield started
-
-
 def recorded(scenario, names):
-    """Return the series of the named hosts during a scenario, and the time of the last scrape."""
+    """Return the series of the named hosts during a scenario."""
     scraper, closed = Scraper(), set()
 
     async def record():
@@ -48,11 +39,11 @@ def recorded(scenario, names):
             await cancel_and_wait([scraping])
 
     run_virtual(record())
-    return scraper.series, max(map(max, scraper.series.values()))
+    return scraper.series
 
 
 @pytest.mark.parametrize("names", ["abc", "abcde"])
-def test_a_slow_rolling_restart_fires_no_alert(server, names):
+def test_a_slow_rolling_restart_fires_no_alert(tmp_path, names):
     async def restart_each(cluster, closed):
         for name in names:
             host = cluster.hosts[name]
@@ -66,7 +57,7 @@ def test_a_slow_rolling_restart_fires_no_alert(server, names):
             closed.remove(name)
         await pause(60)
 
-    series, end_s = recorded(restart_each, names)
+    series = recorded(restart_each, names)
     # Some host is reported for longer than the 5 minutes of the warning, but no single one is.
     absent = [
         samples
@@ -74,10 +65,10 @@ def test_a_slow_rolling_restart_fires_no_alert(server, names):
         if ("level", "warning") in labels and dict(labels)["member"]
     ]
     assert len({at_s for samples in absent for at_s in samples if samples[at_s]}) * STEP_S > 300
-    assert server.alerts(series, end_s) == {}
+    assert_fired(series, [], tmp_path)
 
 
-def test_refused_writes_are_critical_and_a_lost_host_is_a_warning(server):
+def test_refused_writes_are_critical_and_a_lost_host_is_a_warning(tmp_path):
     async def lose_a_host_and_fill_the_disks(cluster, closed):
         closed.add("c")
         await cluster.kill("c")
@@ -87,42 +78,13 @@ def test_refused_writes_are_critical_and_a_lost_host_is_a_warning(server):
             await cluster.hosts["a"].kv.put("key", 2)
         await pause(100)
 
-    firing = server.alerts(*recorded(lose_a_host_and_fill_the_disks, "abc"))
-    shown = ("alertname", "severity", "kind", "member")
-    assert {tuple(map(alert.get, shown)) for alerts in firing.values() for alert in alerts} == {
-        ("QuorateHostDown", "warning", None, None),
+    expected = [
+        ("QuorateHostDown", "warning", "", ""),
         ("QuorateHealthWarning", "warning", "down", "c"),
-        ("QuorateHealthCritical", "critical", "no_space", None),
-    }
+        ("QuorateHealthCritical", "critical", "no_space", ""),
+    ]
+    assert_fired(recorded(lose_a_host_and_fill_the_disks, "abc"), expected, tmp_path)
 
 
-def seconds(duration):
-    return int(duration[:-1]) * {"m": 60, "h": 3600}[duration[-1]]
-
-
-def expand(series, interval_s):
-    """Convert a series from the notation of `promtool test rules`."""
-    name, _, labels = series["series"].partition("{")
-    values = []
-    for first, step, times in re.findall(r"(\d+)(?:\+(\d+))?x(\d+)", series["values"]):
-        values += [int(first) + int(step or 0) * at for at in range(int(times) + 1)]
-    samples = {at * interval_s: value for at, value in enumerate(values)}
-    return (("__name__", name), *re.findall(r'(\w+)="(.*?)"', labels)), samples
-
-
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case["alert_rule_test"][0]["alertname"])
-def test_each_alert_fires_only_during_its_fault(server, case):
-    series = dict(expand(series, seconds(case["interval"])) for series in case["input_series"])
-    checks = case["alert_rule_test"]
-    firing = server.alerts(series, seconds(checks[-1]["eval_time"]))
-    for check in checks:
-        name = {"alertname": check["alertname"]}
-        alerts = firing.get(seconds(check["eval_time"]), [])
-        assert [alert for alert in alerts if name.items() <= alert.items()] == [
-            name | alert["exp_labels"] for alert in check.get("exp_alerts", [])
-        ]
-
-
-def test_promtool_passes_the_same_cases_with_their_summaries():
-    words = [program("promtool"), "test", "rules", "alerts_test.yml"]
-    subprocess.run(words, cwd=EXAMPLES / "operate", check=True)
+def test_each_alert_fires_only_during_its_fault():
+    promtool("test", "rules", "alerts_test.yml", cwd=EXAMPLES / "operate")

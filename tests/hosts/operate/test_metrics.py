@@ -5,7 +5,6 @@ examples.
 import asyncio
 import json
 import re
-import shutil
 import subprocess
 import sys
 from contextlib import AsyncExitStack
@@ -20,6 +19,7 @@ from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.admin import metric_names
 from quorate.hosts.admin.metrics import SCRAPER, help_texts
 from tests.certificates import dev_certificates
+from tests.promtool import promtool
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -170,10 +170,9 @@ def test_every_alert_has_its_test():
     )
 
 
-@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
 def test_promtool_has_no_remark(scraped):
     for text in (*scraped["plain"][-3:], scraped["current"][0]):
-        subprocess.run(["promtool", "check", "metrics"], input=text, text=True, check=True)
+        promtool("check", "metrics", input=text)
 
 
 def test_the_manual_lists_every_alert():
