@@ -235,6 +235,7 @@ class LmdbGenerations:
 
     def __post_init__(self) -> None:
         self.files = StateGenerations(self.folder / "state")
+        self._is_open = False
 
     def open(self, generation: str) -> LmdbEngine:
         """Open a generation. States are copied between hosts, so the identity omits the host."""
@@ -246,6 +247,7 @@ class LmdbGenerations:
             format_version=STATE_FORMAT,
             identity={"cluster": self.cluster_id},
             faults=self.faults,
+            is_trusted=self._is_open,  # a snapshot is verified when it is received
         )
 
     def remove_others(self, keep: str) -> None:
@@ -266,4 +268,5 @@ class LmdbGenerations:
             generations=self, generation=generation, snapshots=snapshots, scheduler=scheduler
         )
         self.remove_others(generation)
+        self._is_open = True
         return state

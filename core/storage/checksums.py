@@ -1,8 +1,7 @@
 """Record checksums: each stored value is prefixed with a CRC32 of its table, key and value.
 
-LMDB 0.9 has no page checksums, so it would otherwise serve corrupted data. A corrupted key hides
-its record from `get`, but `scan` detects it. The journal notices such gaps, and the state machine's
-digest catches the rest.
+LMDB 0.9 has no page checksums, so it would otherwise serve corrupted data. Damage that hides a
+record from LMDB is found by `pages.py`.
 """
 
 from __future__ import annotations

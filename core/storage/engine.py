@@ -153,7 +153,7 @@ class Engine(LogEngine, Protocol):
         """Write a compacted copy of the currently committed state to the new file `path`.
 
         The copy runs off the owning thread, and is synced before `done(None)`. An error leaves no
-        file.
+        file. A damaged store is not copied: `done` gets `CorruptStorage`.
         """
         ...
 

@@ -19,6 +19,7 @@ from queue import SimpleQueue
 import lmdb
 
 from quorate.core.errors import (
+    CorruptStorage,
     InvariantBroken,
     QuorateError,
     Stopped,
@@ -31,7 +32,8 @@ from quorate.core.storage.completions import Completions, Post
 from quorate.core.storage.copier import Copier
 from quorate.core.storage.engine import Done, Record
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
-from quorate.core.storage.folder import free_bytes
+from quorate.core.storage.file_errors import damaged
+from quorate.core.storage.folder import DATA_FILE, free_bytes
 from quorate.core.storage.lmdb_errors import explain_commit
 from quorate.core.storage.lmdb_map import LmdbMap
 from quorate.core.storage.lmdb_open import FORMAT_TABLE, open_store
@@ -57,7 +59,7 @@ class LmdbEngine:
 
     `identity`, such as {"host": "a"}, is recorded in a new store and checked in an existing one.
     Entries of `once` are recorded only if missing. A store with another `format_version` raises
-    `WrongDataFolder`.
+    `WrongDataFolder`. `is_trusted` skips the verification of a file that has just had one.
 
     The map reserves address space, not disk. It starts at `map_size_bytes` and doubles when half
     used. At `map_size_max_bytes`, writes fail with `StorageFull`.
@@ -78,6 +80,7 @@ class LmdbEngine:
         low_space_bytes: int = 256 << 20,
         faults: StorageFaults = NO_FAULTS,
         behind_redo: bool = False,
+        is_trusted: bool = False,
     ) -> None:
         self.path = Path(path)
         self._call_later = call_later
@@ -91,10 +94,12 @@ class LmdbEngine:
             once=once or {},
             behind_redo=behind_redo,
         )
-        store = self._open_store(self.path, map_size_bytes=min(map_size_bytes, map_size_max_bytes))
+        store = self._open_store(
+            self.path, map_size_bytes=min(map_size_bytes, map_size_max_bytes), is_trusted=is_trusted
+        )
         self.store = store
         self.map = LmdbMap(store.env, map_size_max_bytes)
-        self._reader = LmdbReader(store.env, store.tables, self.path)
+        self._reader = LmdbReader(store, self.path)
         self._copier = Copier()
         self._committer = Committer(store.env, faults, self.path)
         self._writer: LmdbWriter | None = None
@@ -201,7 +206,10 @@ class LmdbEngine:
 
     def _submit(self, writer: LmdbWriter) -> None:
         """Pass the transaction to the storage thread, or replay it if the map must grow."""
-        if writer.overflowed:
+        if writer.damage:
+            error = damaged(self.path / DATA_FILE, f"a write failed: {writer.damage}")
+            self._answers.leave(partial(self._finish, error, None))
+        elif writer.overflowed:
             self._committer.abort(writer.transaction, self._answer(self._replay))
         else:
             self._commit_id = writer.transaction.id()
@@ -281,7 +289,7 @@ class LmdbEngine:
             self._rewrite.on_commit_ended()
         if len(writer.ops) > _FREED_AT_ONCE and self._answers.has_loop:
             self._answers.soon(partial(self._free_slowly, writer.ops))
-        if isinstance(outcome, StorageFailed):
+        if isinstance(outcome, StorageFailed | CorruptStorage):
             self._become(outcome)
         elif isinstance(outcome, StorageFull):
             self._counts["full"] += 1
@@ -377,7 +385,7 @@ class LmdbEngine:
 
     def open_copy(self, folder: Path, mark: str) -> OpenFile:
         """Open a rewrite's copy, which inherits `mark`. This runs on the rewrite's thread."""
-        store = self._open_store(folder, map_size_bytes=self.map.size_bytes)
+        store = self._open_store(folder, map_size_bytes=self.map.size_bytes, is_trusted=True)
         try:
             if mark:
                 store.inherit_mark(folder, mark)
@@ -391,7 +399,8 @@ class LmdbEngine:
         old = OpenFile(replace(self.store, lock=copy.store.lock), self._committer)
         env, tables = copy.store.env, copy.store.tables
         self.store.env, self.store.tables, self._committer = env, tables, copy.committer
-        self._reader = LmdbReader(env, tables, self.path)
+        self.store.file = copy.store.file
+        self._reader = LmdbReader(self.store, self.path)
         self.map.move(env)
         try:
             (self._writer or self._current()[0]).move(tables, transaction)
@@ -422,22 +431,34 @@ class LmdbEngine:
     def is_copying(self) -> bool:
         return self._copier.busy or self._rewrite is not None
 
-    def copy_to(self, path: Path, done: Done) -> None:
-        if self.refusal is not None:
-            self._answers.soon(partial(done, self.refusal))
-            return
+    @property
+    def damage(self) -> CorruptStorage | None:
+        """The error for the file's known damage, if it has any."""
+        why = "; ".join(self.store.damage.values())
+        return damaged(self.path / DATA_FILE, why) if why else None
 
-        def reply(error: BaseException | None) -> None:
-            self._answers.leave(partial(self._copied, path, done, error))
+    def copy_to(self, path: Path | None, done: Done) -> None:
+        """See `Engine.copy_to`. Without a `path`, only verify the file."""
+        if refusal := self.refusal or (path and self.damage):
+            self._answers.leave(partial(done, refusal))
+            return
+        folder = path.parent if path else self.path
+
+        def reply(error: BaseException | None, damage: dict[str, str]) -> None:
+            self._answers.leave(partial(self._copied, folder, done, error, damage))
 
         try:
-            self._copier.start(self.store.env, path, reply)
-        except lmdb.Error as error:
-            self._answers.soon(partial(done, explain_commit(error, path.parent, 0)))
+            self._copier.start(self.store, path, reply)
+        except (lmdb.Error, OSError) as error:
+            self._answers.soon(partial(done, explain_commit(error, folder, 0)))
 
-    def _copied(self, path: Path, done: Done, error: BaseException | None) -> None:
+    def _copied(
+        self, folder: Path, done: Done, error: BaseException | None, damage: dict[str, str]
+    ) -> None:
         self._copier.ended()
-        done(None if error is None else explain_commit(error, path.parent, 0))
+        self.store.is_verified |= error is None
+        self._reader.note_damage(damage)
+        done(self.damage if error is None else explain_commit(error, folder, 0))
         waiting, self._after_copy = self._after_copy, []
         for callback in waiting:
             callback()
@@ -472,6 +493,7 @@ class LmdbEngine:
             return
         self._closed = True
         self._become(Stopped(f"the store in {self.path} is closed"))
+        self._copier.cancelled.set()
         if self._rewrite is not None:
             self._copier.wait()
             self._rewrite.close()

@@ -18,6 +18,7 @@ from quorate.core.errors import (
     CorruptStorage,
     LimitExceeded,
     QuorateError,
+    Stopped,
     StorageFailed,
     StorageFull,
 )
@@ -48,6 +49,8 @@ def code_of(error: BaseException) -> int:
 def explain_commit(error: BaseException, folder: Path, wanted_bytes: int) -> QuorateError:
     """Return the error for a failed commit of about `wanted_bytes`."""
     code = code_of(error)
+    if isinstance(error, Stopped):
+        return error
     if isinstance(error, lmdb.TxnFullError):
         return LimitExceeded(
             f"one storage transaction of {wanted_bytes} bytes is too large: commit in smaller ones"

@@ -7,21 +7,24 @@ thread, before the storage thread exists.
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import BinaryIO
 
 import lmdb
 
 from quorate.core.errors import UsageError, WrongDataFolder
 from quorate.core.storage.checksums import seal, seed_of, unseal
-from quorate.core.storage.committer import sync_meta_page
+from quorate.core.storage.committer import Transaction, sync_meta_page
 from quorate.core.storage.engine import Writer
 from quorate.core.storage.file_errors import KEEP_FOLDER, damaged, file_error
 from quorate.core.storage.file_identity import file_mark
 from quorate.core.storage.folder import (
     DATA_FILE,
     FolderLock,
+    Meta,
     check_data_file,
     make_folder,
     read_marker,
@@ -32,6 +35,7 @@ from quorate.core.storage.folder import (
 )
 from quorate.core.storage.lmdb_errors import explain_use
 from quorate.core.storage.lmdb_writer import Table
+from quorate.core.storage.pages import META_BYTES, Damage, Pages
 from quorate.core.storage.permissions import FILE_MODE
 from quorate.core.storage.redo_records import RedoCheckpoint
 from quorate.core.version import COMMAND_VERSION, VERSION
@@ -43,6 +47,8 @@ LIB_VERSION = 0
 """Selects LMDB 0.9. py-lmdb 3 bundles two engines with incompatible files."""
 REWRITE_PREFIX = "rewrite-"
 """How the name of the folder starts in which `rewrite.py` builds a new data file."""
+VERIFY_AT_OPEN_BYTES_MAX = 128 << 20
+"""A larger file is verified after it is opened. A host has four files, and ten seconds for all."""
 
 _FORMAT_KEY = b"format"
 _REDO = "redo 1"
@@ -65,6 +71,17 @@ class OpenStore:
     identity: dict[str, str]
     facts: dict[str, object]
     """The store's format record at the time of opening, with the changes of `require_commands`."""
+    file: BinaryIO
+    """The data file, which `pages.py` reads."""
+    damage: dict[str, str]
+    """What is known to be damaged, as in `Pages.verify`. It only grows."""
+    is_verified: bool
+    """Whether every page has been looked at, so that tables without `damage` are intact."""
+
+    def meta_of(self, transaction: Transaction) -> bytes:
+        """Return the meta page of a read transaction that has just begun."""
+        at = transaction.id() % 2 * self.env.stat()["psize"]
+        return os.pread(self.file.fileno(), META_BYTES, at)
 
     @property
     def command_version(self) -> int:
@@ -107,6 +124,7 @@ class OpenStore:
 
     def close(self) -> None:
         self.env.close()
+        self.file.close()
         self.lock.free()
 
 
@@ -119,8 +137,12 @@ def open_store(
     once: Mapping[str, str],
     map_size_bytes: int,
     behind_redo: bool = False,
+    is_trusted: bool = False,
 ) -> OpenStore:
     """Open or create a store. After an error, nothing is left open.
+
+    The file is verified first, unless it is large or `is_trusted`. Damage that is confined to some
+    keys is only recorded.
 
     Raises `WrongDataFolder`, `CorruptStorage`, `StorageFailed` or `StorageFull`.
     """
@@ -133,7 +155,16 @@ def open_store(
     except OSError as error:
         raise file_error(error, folder, "opening") from error
     try:
-        store = _open_locked(folder, names, format_version, identity, once, map_size_bytes, lock)
+        store = _open_locked(
+            folder,
+            names,
+            format_version,
+            identity,
+            once,
+            map_size_bytes,
+            lock,
+            is_trusted=is_trusted,
+        )
     except OSError as error:
         lock.free()
         raise file_error(error, folder, "opening") from error
@@ -156,12 +187,19 @@ def _open_locked(
     once: Mapping[str, str],
     map_size_bytes: int,
     lock: FolderLock,
+    *,
+    is_trusted: bool,
 ) -> OpenStore:
     for leftover in folder.glob(f"{REWRITE_PREFIX}*"):
         remove_tree(leftover)
     marker = read_marker(folder)
     found = check_data_file(folder, initialised=marker is not None)
     used = 0 if found is None else (found.last_page + 1) * found.page_size_bytes
+    is_small = used <= VERIFY_AT_OPEN_BYTES_MAX
+    only = None if is_small and not is_trusted else FORMAT_TABLE
+    damage = {} if found is None else _verify(folder / DATA_FILE, found, only)
+    for table in damage.keys() - names:  # a damaged name would make LMDB create an empty table
+        raise damaged(folder / DATA_FILE, damage[table])
     try:
         env = lmdb.open(
             str(folder),
@@ -182,11 +220,26 @@ def _open_locked(
             sync_folder(folder)
             sync_names(folder)
             write_marker(folder, {"engine": ENGINE_NAME, "format_version": format_version})
+        file = (folder / DATA_FILE).open("rb")
     except BaseException:
         env.close()
         raise
     known, held, facts = handles
-    return OpenStore(env=env, tables=known, lock=lock, identity=held, facts=facts)
+    return OpenStore(env, known, lock, held, facts, file, damage, is_small or is_trusted)
+
+
+def _verify(path: Path, newest: Meta, only: str | None) -> dict[str, str]:
+    with path.open("rb") as file:
+        handle = file.fileno()
+        metas = [
+            Pages(handle, os.pread(handle, META_BYTES, at)) for at in (0, newest.page_size_bytes)
+        ]
+        try:
+            # With a damaged number, the newer meta page could pass for the older one.
+            metas[1 - newest.transaction % 2].check_number()
+        except Damage as error:
+            raise damaged(path, str(error)) from None
+        return metas[newest.transaction % 2].verify(only)
 
 
 def _prepare(

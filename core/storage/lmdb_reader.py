@@ -2,10 +2,14 @@
 
 Each call opens a read transaction (well under 1 us, by reusing a spare), copies the results,
 verifies their checksums and ends the transaction. No reader pins old pages or outlives a remap.
+
+LMDB reports a key that damage hides as missing. A table that is damaged or not yet verified is
+therefore read through `pages.py`, which is about a hundred times slower and proves an absence.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 from zlib import crc32
 
@@ -13,20 +17,33 @@ import lmdb
 
 from quorate.core.errors import CorruptStorage, StorageFailed, StorageFull
 from quorate.core.storage.checksums import unseal
+from quorate.core.storage.committer import Transaction
 from quorate.core.storage.engine import Record, no_table
 from quorate.core.storage.file_errors import damaged
 from quorate.core.storage.folder import DATA_FILE
 from quorate.core.storage.lmdb_errors import explain_use
-from quorate.core.storage.lmdb_writer import Table
+from quorate.core.storage.lmdb_open import OpenStore
+from quorate.core.storage.pages import END, WHOLE_FILE, Damage, Pages
 
 
 class LmdbReader:
     """Verified reads. Damage raises `CorruptStorage`, which names the table, key and file."""
 
-    def __init__(self, env: lmdb.Environment, tables: dict[str, Table], folder: Path) -> None:
-        self._begin = env.begin
-        self._tables = tables
+    def __init__(self, store: OpenStore, folder: Path) -> None:
+        self._store = store
+        self._begin = store.env.begin
+        self._tables = store.tables
         self._folder = folder
+        self._suspects: set[str] = set()
+        """The tables that LMDB must not read."""
+        self.note_damage({})
+
+    def note_damage(self, damage: dict[str, str]) -> None:
+        """Add to the store's damage, and choose how each table is read from now on."""
+        store = self._store
+        store.damage = damage | store.damage
+        is_confined = store.is_verified and WHOLE_FILE not in store.damage
+        self._suspects = set(store.damage if is_confined else self._tables)
 
     def get(self, table: str, key: bytes) -> bytes | None:
         try:
@@ -35,6 +52,8 @@ class LmdbReader:
             raise no_table(table, self._tables) from None
         if not key:
             return None
+        if table in self._suspects:
+            return dict(self.scan(table, key, key + b"\0", None, reverse=False, limit=1)).get(key)
         try:
             transaction = self._begin()
             try:
@@ -70,25 +89,41 @@ class LmdbReader:
         left = -1 if limit is None else limit
         try:
             with self._begin() as transaction, transaction.cursor(db=database) as cursor:
-                more = _seek_back(cursor, stop) if reverse else cursor.set_range(start)
-                if not more:
+                if table in self._suspects:
+                    edge = start if not reverse else END if stop is None else stop
+                    records = self._read_pages(transaction, table, edge, reverse=reverse)
+                elif _seek_back(cursor, stop) if reverse else cursor.set_range(start):
+                    records = cursor.iterprev() if reverse else cursor.iternext()
+                else:
                     return found
-                for key, record in cursor.iterprev() if reverse else cursor.iternext():
-                    past = key < start if reverse else stop is not None and key >= stop
-                    if past or left == 0:
+                for key, record in records:
+                    if key < start if reverse else stop is not None and key >= stop:
                         break
                     value = unseal(seed, key, record)
                     if value is None:
                         raise self._corrupt(table, key)
                     found.append((key, value))
                     left -= 1
+                    if left == 0:
+                        break
                     if bytes_max is not None:
                         bytes_max -= len(key) + len(value)
                         if bytes_max <= 0:
                             break
         except lmdb.Error as error:
             raise self._broken(table, error, start) from error
+        except Damage as error:
+            raise self._damaged(table, f"{error}, in table {table!r}") from None
         return found
+
+    def _read_pages(
+        self, transaction: Transaction, table: str, edge: bytes, *, reverse: bool
+    ) -> Iterator[Record]:
+        store = self._store
+        if WHOLE_FILE in store.damage:
+            raise Damage(store.damage[WHOLE_FILE])
+        pages = Pages(store.file.fileno(), store.meta_of(transaction))
+        return pages.read(table, edge, reverse=reverse)
 
     def size_bytes(self, table: str) -> int:
         """Return the size of the table's pages."""
@@ -102,16 +137,21 @@ class LmdbReader:
 
     def _corrupt(self, table: str, key: bytes) -> CorruptStorage:
         shown = key[:64].hex() + ("..." if len(key) > 64 else "")
-        return damaged(
-            self._folder / DATA_FILE,
-            f"the record {shown} (hex) of table {table!r} fails its checksum",
-        )
+        why = f"the record {shown} (hex) of table {table!r} fails its checksum"
+        return self._damaged(table, why)
+
+    def _damaged(self, table: str, why: str) -> CorruptStorage:
+        self.note_damage({table: why})
+        return damaged(self._folder / DATA_FILE, why)
 
     def _broken(
         self, table: str, error: lmdb.Error, key: bytes
     ) -> CorruptStorage | StorageFailed | StorageFull:
         doing = f"reading table {table!r} near {key[:64].hex()} of"
-        return explain_use(error, self._folder, doing)
+        explained = explain_use(error, self._folder, doing)
+        if isinstance(explained, CorruptStorage):
+            self.note_damage({table: f"{doing} it failed: {error}"})
+        return explained
 
 
 def _seek_back(cursor: lmdb.Cursor[bytes], stop: bytes | None) -> bool:

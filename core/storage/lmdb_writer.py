@@ -47,6 +47,8 @@ class LmdbWriter(Writer):
         """The transaction to commit, or to abort when `overflowed`."""
         self.overflowed = False
         """Whether the map was too small, so `ops` must be replayed in a new transaction."""
+        self.damage = ""
+        """LMDB's error if a write has met a damaged page. The transaction is then unusable."""
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
         try:
@@ -139,7 +141,9 @@ class LmdbWriter(Writer):
         self.ops.append(op)
 
     def _overflow(self, error: lmdb.Error) -> None:
-        if not isinstance(error, (lmdb.MapFullError, lmdb.BadTxnError)):
+        if isinstance(error, (lmdb.CorruptedError, lmdb.PageNotFoundError)):
+            self.damage = str(error)  # the commit reports it, because a flush has no caller
+        elif not isinstance(error, (lmdb.MapFullError, lmdb.BadTxnError)):
             raise error
         self._transaction = None
         self.overflowed = True

@@ -13,6 +13,7 @@ import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from threading import Event
 from typing import Any
 
 from quorate.core import codec, platform
@@ -33,6 +34,7 @@ from quorate.core.storage.folder import (
     write_durably,
 )
 from quorate.core.storage.generations import StateGenerations
+from quorate.core.storage.pages import META_BYTES
 from quorate.core.storage.permissions import new_file
 from quorate.core.storage.snapshots import (
     SNAPSHOTS_KEPT,
@@ -44,6 +46,7 @@ from quorate.core.storage.snapshots import (
     manifest_of,
     surplus,
 )
+from quorate.core.storage.verification import find_damage
 from quorate.core.storage.worker import Post, Worker
 
 _HASH_CHUNK_BYTES = 4 << 20
@@ -76,7 +79,7 @@ class SnapshotStore:
         self._busy: set[str] = set()
         self._reading: tuple[str, int] | None = None
         self._exporting = False
-        self._closed = False
+        self._closed = Event()
         self._counts = {"exported": 0, "received": 0, "installed": 0, "refused": 0}
         make_folder(self._folder)
         try:
@@ -104,7 +107,7 @@ class SnapshotStore:
     def _on_copied(
         self, describe: Callable[[], Manifest], done: ExportDone, error: Exception | None
     ) -> None:
-        if error is not None or self._closed:
+        if error is not None or self._closed.is_set():
             self._exporting = False
             done(None, error or Stopped("the host is stopping"))
             return
@@ -134,11 +137,26 @@ class SnapshotStore:
     def read(self, snapshot_id: str, offset: int, length: int) -> bytes | None:
         if snapshot_id not in self._complete or offset < 0 or length < 0:
             return None
+        if offset == 0 and snapshot_id not in self._busy:
+            # The receiver refuses a file that was damaged here, which would be offered for ever.
+            self._busy.add(snapshot_id)
+            rehash = partial(hash_of, self._path(snapshot_id, "snap"))
+            self._worker.run(rehash, partial(self._on_rehashed, self._complete[snapshot_id]))
         if self._reading is None or self._reading[0] != snapshot_id:
             self._close_reading()
             handle = os.open(self._path(snapshot_id, "snap"), os.O_RDONLY | os.O_CLOEXEC)
             self._reading = (snapshot_id, handle)
         return os.pread(self._reading[1], length, offset)
+
+    def _on_rehashed(
+        self, manifest: Manifest, actual: tuple[int, str] | None, _: Exception | None
+    ) -> None:
+        self._busy.discard(manifest["id"])
+        if manifest["id"] in self._complete and actual != (
+            manifest["size_bytes"],
+            manifest["sha256"],
+        ):
+            self._thin_out(0)
 
     # --- receiving --------------------------------------------------------------------------------
 
@@ -191,7 +209,7 @@ class SnapshotStore:
         )
 
     def _verify(self, manifest: Manifest) -> None:
-        """On the worker: sync the file, verify its size, hash and meta pages, and complete it."""
+        """On the worker: sync the file, verify its size, hash and pages, and complete it."""
         path = self._path(manifest["id"], "part")
         size_bytes, digest = hash_of(path)
         if size_bytes != manifest["size_bytes"] or digest != manifest["sha256"]:
@@ -200,7 +218,11 @@ class SnapshotStore:
                 f"{manifest['size_bytes']}, sha256 {digest[:16]}... instead of "
                 f"{manifest['sha256'][:16]}...): it is discarded and requested again"
             )
-        newest_meta(path)
+        newest = newest_meta(path)
+        with path.open("rb") as file:  # an earlier release sends its state without verifying it
+            file.seek(newest.transaction % 2 * newest.page_size_bytes)
+            for why in find_damage(file.fileno(), file.read(META_BYTES), self._closed).values():
+                raise CorruptStorage(f"the snapshot {manifest['id']} is damaged: {why}")
         self._complete_file(path, manifest)
 
     def _on_finished(
@@ -329,7 +351,7 @@ class SnapshotStore:
 
     def close(self) -> None:
         """Wait for running work and close. Safe to call twice."""
-        self._closed = True
+        self._closed.set()
         self._worker.close()
         self._close_reading()
 

@@ -76,7 +76,11 @@ class Copy:
     def _read_in_thread(self, reader: Callable[[Engine], T]) -> T:
         if self._engine is None:
             self._engine = LmdbEngine(
-                self._folder, tables=self._tables, post=None, format_version=self._format_version
+                self._folder,
+                tables=self._tables,
+                post=None,
+                format_version=self._format_version,
+                is_trusted=True,
             )
         return reader(self._engine)
 

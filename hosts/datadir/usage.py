@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from quorate.consistency.replica.key_order import KEYS
 from quorate.core.clock import Clock
-from quorate.core.errors import QuorateError
+from quorate.core.errors import CorruptStorage, QuorateError
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import store as tables
 from quorate.core.machine.write_batch import STORE_PREFIX
@@ -76,6 +76,15 @@ class DiskUsage:
             engines |= {"stores/log": folder.log, STORES: folder.state.engine}
         files = {name: e.lmdb if isinstance(e, RedoEngine) else e for name, e in engines.items()}
         return {name: f for name, f in files.items() if isinstance(f, LmdbEngine) and not f.refusal}
+
+    def damage(self) -> CorruptStorage | None:
+        """Return the error for the first damaged file, if there is one."""
+        return next(filter(None, (file.damage for file in self.files().values())), None)
+
+    @property
+    def is_verifying(self) -> bool:
+        """Whether a file was too large to verify at the start, and that has not ended yet."""
+        return not all(file.store.is_verified for file in self.files().values())
 
     async def flush(self) -> None:
         """Write recent changes of the state to its file, unless the disk is full."""

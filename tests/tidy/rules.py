@@ -227,6 +227,7 @@ SHELLS: dict[str, str] = {
         for name in (
             *("committer", "copier", "faults", "folder", "io_thread", "redo_files", "worker"),
             *("lmdb_engine", "lmdb_errors", "lmdb_open", "lmdb_reader", "lmdb_writer"),
+            *("snapshot_files", "verification"),
         )
     },
     **{
