@@ -73,6 +73,8 @@ class Submitter:
         self._flush_planned = False
         self.latency = Histogram()
         """The time from a call to its result, taken from the oldest command of each entry."""
+        self.check: Callable[[tuple[Any, ...]], None] | None = None
+        """Raises for a command that this host could not apply. The host sets it."""
         self.deadlines.watch(self)
 
     async def call(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Applied:
@@ -90,6 +92,8 @@ class Submitter:
 
     def submit_nowait(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Pending:
         """Queue `command`, or raise `Overloaded` or `Stopped`. Its waiter gets the result."""
+        if self.check is not None:
+            self.check(command)
         now = self.clock.monotonic()
         deadline = now + timeout_s
         pending = Pending(

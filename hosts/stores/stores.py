@@ -26,6 +26,7 @@ from quorate.consistency.store.system_stores import refuse_internal_store
 from quorate.consistency.store.tombstones import TombstoneCollector
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
+    CorruptStorage,
     LimitExceeded,
     NotCommitted,
     QuorateError,
@@ -248,6 +249,8 @@ class Stores(StoreNotifier):
                 return  # no disk space to open the stores; the sender will resend
             try:
                 stores.on_message(peer, message)
+            except CorruptStorage as error:  # unacknowledged, so the sender keeps its updates
+                self.on_problem(str(error))
             except UsageError as error:
                 raise ProtocolError(f"host {peer!r}: {error}") from error
 
