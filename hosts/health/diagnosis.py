@@ -68,7 +68,7 @@ class Findings:
         named = [
             (report["term"], report["leader"])
             for host, report in self.reports.items()
-            if (report["ready"] or report.get("stalled") or report.get("leaving"))
+            if any(map(report.get, ("ready", "stalled", "leaving", "verifying")))
             and not report["storage_full"]
             and (report["leader"] == host or report["leader"] in self.older)
         ]
@@ -212,11 +212,12 @@ CLOCK_APART_S: Final = 5.0
 PERSISTENT_ERRORS_SHOWN: Final = 3
 QUEUES_SHOWN: Final = 3
 
-CRITICAL: Final = ("out_of_service", "no_member", "no_space", "no_quorum", "no_leader")
+CRITICAL: Final = ("out_of_service", "no_member", "no_space", "no_quorum", "no_leader", "corrupt")
 STATES: Final = {
     "out_of_service": "out of service",
     "no_space": "disk full",
     "no_quorum": "no quorum",
+    "corrupt": "corrupt",
     "down": "down",
     "leaving": "leaving",
     "silent": "no answer",
@@ -471,6 +472,10 @@ def _of_host(found: Findings, host: str, report: Report) -> Iterator[DetectedPro
         yield DetectedProblem(
             "leaving", [host], f"host {host} is leaving", remedy, f"it is {phase}"
         )
+    if damage := report.get("corrupt"):
+        what = f"a data file of host {host} is damaged, so calls that need the damaged keys fail"
+        remedy = "Replace the folders of damaged hosts one at a time, or restore a backup."
+        yield DetectedProblem("corrupt", [host], what, remedy, damage)
     if report["storage_full"] or report["stores_full"]:
         remedy = (
             "Free some space, or check whether the disk hangs. The host then resumes automatically."

@@ -45,6 +45,8 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "space_limited": runtime.reserve.headroom_bytes < AMPLE_BYTES,
         "refuses_writes": runtime.reserve.is_refusing,
         "damaged": runtime.group.machine.is_damaged,
+        "corrupt": _sendable(str(runtime.disk.damage() or "")),
+        "verifying": runtime.disk.is_verifying,
         "paused": runtime.group.is_paused,
         "sync_s": round(runtime.raft.lag.sync_s, 3),
         "stalled_by_disk": runtime.raft.lag.stalled == SLOW_DISK,

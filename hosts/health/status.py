@@ -26,6 +26,7 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         and group.submitter.proposer.quorum_reachable
         and not node.storage_full
         and not group.stalled
+        and not runtime.disk.is_verifying
         and not is_removed,
         "leaving": _leaving(runtime.departure.phase),
         "catching_up": not group.leads and machine.applied_index < node.follower.catch_up_index,
