@@ -19,7 +19,7 @@ from itertools import chain, pairwise
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import Compacted
+from quorate.core.errors import Compacted, CorruptStorage
 from quorate.core.machine.kv import HEADER_BYTES, stored_key
 from quorate.core.machine.limits import (
     EVENTS_KEEP_BYTES,
@@ -98,8 +98,12 @@ class EventLog:
         self._open_records: list[bytes] = []
         self.open_bytes: int = meta.get("events_open_bytes", 0)
         if self.open_bytes:
-            self._open_records = [store.scan(EVENTS, reverse=True, limit=1)[0][1]]
-            self._open = codec.loads(self._open_records[0])
+            try:
+                self._open_records = [store.scan(EVENTS, reverse=True, limit=1)[0][1]]
+                self._open = codec.loads(self._open_records[0])
+            except CorruptStorage:  # watchers get `Compacted`, and the keys can still be served
+                self.open_bytes = 0
+                self.oldest_revision = revision + 1
         if "events_bytes" not in meta:
             self._measure()
 
@@ -170,7 +174,10 @@ class EventLog:
         if revision // EVENTS_LUMP_REVISIONS != lump_before:
             self._forget_old()
         if self.is_trimming:
-            self._trim(EVENTS_TRIM_BYTES + added_bytes)
+            try:
+                self._trim(EVENTS_TRIM_BYTES + added_bytes)
+            except CorruptStorage:  # no result depends on retention, so the entry still applies
+                self.is_trimming = False
 
     def skip(self, trusted: int, revision: int) -> None:
         """Continue at `revision`; a former group may have used those after `trusted`."""

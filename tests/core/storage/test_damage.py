@@ -1,4 +1,4 @@
-"""Damage anywhere in a data file: a read gives the stored value or raises, and nothing is copied."""
+"""Damage anywhere in a data file: a read gives the stored value or raises, and no copy is made."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import CorruptStorage, Stopped, WrongDataFolder
-from quorate.core.storage import lmdb_open, pages, verification
+from quorate.core.storage import copier, lmdb_open, pages, verification
 from quorate.core.storage.folder import DATA_FILE, newest_meta
 from quorate.core.storage.lmdb_reader import LmdbReader
+from tests.core.storage.snapshot_hosts import FileSite, send
 from tests.core.storage.storage_tools import TABLES, Bench, lmdb_bench
 
 SECTOR = 512
@@ -236,3 +237,33 @@ def test_a_healthy_file_is_never_reported_during_writes_and_rewrites(tmp_path: P
         bench.run_until(lambda: len(outcomes) == 60)
         assert outcomes == [None] * 60
         assert engine.damage is None
+
+
+def test_a_snapshot_that_is_damaged_on_its_sender_is_dropped(tmp_path: Path) -> None:
+    source, target = FileSite(tmp_path / "a"), FileSite(tmp_path / "b")
+    source.fill(1)
+    manifest = source.export(7)
+    with next((tmp_path / "a").rglob("*.snap")).open("r+b") as file:
+        os.pwrite(file.fileno(), bytes(SECTOR), manifest["size_bytes"] - SECTOR)
+    send(source, target, manifest)
+    assert isinstance(target.finish(manifest["id"]), CorruptStorage)
+    source.run_until(lambda: source.snapshots.latest() is None)
+    manifest = source.export(7)
+    send(source, target, manifest)
+    assert target.finish(manifest["id"]) is None
+    source.stop()
+    target.stop()
+
+
+def test_a_snapshot_of_an_unverified_state_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source, target = FileSite(tmp_path / "a"), FileSite(tmp_path / "b")
+    hide(source.engine.path, source.fill(1)[70][1])
+    monkeypatch.setattr(copier, "find_damage", lambda *_: {})  # as in an earlier release
+    manifest = source.export(7)
+    send(source, target, manifest)
+    assert "fails its checksum" in str(target.finish(manifest["id"]))
+    assert target.snapshots.latest() is None
+    source.stop()
+    target.stop()
