@@ -73,8 +73,10 @@ class Submitter:
         self._flush_planned = False
         self.latency = Histogram()
         """The time from a call to its result, taken from the oldest command of each entry."""
-        self.check: Callable[[tuple[Any, ...]], None] | None = None
-        """Raises for a command that this host could not apply. The host sets it."""
+        self.damage: dict[str, str] = {}
+        """The known damage of this host's state. The host sets it and `check`."""
+        self.check: Callable[[tuple[Any, ...]], object] = lambda _: None
+        """Raises for a command that the damage would keep this host from applying."""
         self.deadlines.watch(self)
 
     async def call(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Applied:
@@ -92,7 +94,7 @@ class Submitter:
 
     def submit_nowait(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Pending:
         """Queue `command`, or raise `Overloaded` or `Stopped`. Its waiter gets the result."""
-        if self.check is not None:
+        if self.damage:
             self.check(command)
         now = self.clock.monotonic()
         deadline = now + timeout_s

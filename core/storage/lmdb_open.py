@@ -47,7 +47,7 @@ LIB_VERSION = 0
 """Selects LMDB 0.9. py-lmdb 3 bundles two engines with incompatible files."""
 REWRITE_PREFIX = "rewrite-"
 """How the name of the folder starts in which `rewrite.py` builds a new data file."""
-VERIFY_AT_OPEN_BYTES_MAX = 128 << 20
+VERIFY_AT_OPEN_BYTES_MAX = 256 << 20
 """A larger file is verified after it is opened. A host has four files, and ten seconds for all."""
 
 _FORMAT_KEY = b"format"

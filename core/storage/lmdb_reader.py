@@ -41,7 +41,7 @@ class LmdbReader:
     def note_damage(self, damage: dict[str, str]) -> None:
         """Add to the store's damage, and choose how each table is read from now on."""
         store = self._store
-        store.damage = damage | store.damage
+        store.damage.update(damage | store.damage)
         is_confined = store.is_verified and WHOLE_FILE not in store.damage
         self._suspects = set(store.damage if is_confined else self._tables)
 

@@ -18,6 +18,7 @@ from quorate.core.machine import ops
 from quorate.core.machine.machine import Machine
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.pages import WHOLE_FILE
+from quorate.core.tasks import start_task
 from quorate.hosts.datadir.folder import completion
 from quorate.hosts.health.collect import HealthCollector
 from quorate.hosts.membership.members import Members
@@ -32,21 +33,20 @@ TIMEOUT_S: Final = 5.0
 
 async def monitor_damage(runtime: Runtime, survey: HealthCollector, members: Members) -> None:
     """Verify the files and act on damage, until the task is cancelled or the host has failed."""
-    state = runtime.folder.state
-
-    def check(command: Sequence[Any]) -> None:
-        if cast(LmdbEngine, state.store.engine).store.damage:
-            _read_keys(state.machine, command)
-
-    runtime.group.submitter.check = check
-    async with asyncio.TaskGroup() as tasks:
-        verifier = tasks.create_task(_verify_files(runtime))
+    state, submitter = runtime.folder.state, runtime.group.submitter
+    submitter.check = partial(_read_keys, state.machine)
+    verifier = start_task(runtime.loop, _verify_files(runtime), name="verify files")
+    try:
         while runtime.group.broken is None:
-            await asyncio.sleep(CHECK_EVERY_S)
+            # A snapshot replaces the engine.
+            submitter.damage = cast(LmdbEngine, state.store.engine).store.damage
             if error := runtime.disk.damage():
                 with suppress(QuorateError):  # the next check tries again
                     await _stop_unless_needed(runtime, survey, members, error)
+            await asyncio.sleep(CHECK_EVERY_S)
+    finally:
         verifier.cancel()
+        await asyncio.wait([verifier])
 
 
 def _read_keys(machine: Machine, command: Sequence[Any]) -> None:

@@ -177,7 +177,7 @@ class Health(NamedTuple):
         """The level of the most severe problem, or "ok".
 
         "warning" means that the cluster works but needs attention. "critical" means that strong
-        calls fail.
+        calls fail, or that a running host has a damaged file.
         """
         return self.problems[0].level if self.problems else "ok"
 

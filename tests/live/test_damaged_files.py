@@ -130,7 +130,7 @@ async def test_seeded_damage_gives_no_wrong_answer_and_loses_nothing(
                 await until(lambda: c.state == "failed")
                 raise c.failure
         except CorruptStorage as error:
-            assert "start this host with an empty one" in str(error)  # noqa: PT017
+            assert "start this host with an empty one" in str(error)
         c = await replace_folder(cluster, "c")
         await until(lambda: c.runtime.stores.is_open and c.runtime.stores.parts.report().ready)
         await read_all(c, may_fail=False)
