@@ -19,10 +19,11 @@ from quorate.core import platform
 from quorate.core.storage.committer import Transaction
 from quorate.core.storage.folder import sync_folder
 from quorate.core.storage.lmdb_open import OpenStore
+from quorate.core.storage.pages import Verdict
 from quorate.core.storage.permissions import new_file
 from quorate.core.storage.verification import find_damage
 
-CopyReply = Callable[[BaseException | None, dict[str, str]], object]
+CopyReply = Callable[[BaseException | None, Verdict], object]
 """Called with the error or None, and with the damage that prevented the copy."""
 
 
@@ -75,13 +76,13 @@ class Copier:
     ) -> None:
         try:
             with transaction:
-                damage = find_damage(handle, meta, self.cancelled)
-                if path and not damage:
+                verdict = find_damage(handle, meta, self.cancelled)
+                if path and not verdict[0]:
                     copy_store(env, transaction, path)
         except Exception as error:
-            reply(error, {})
+            reply(error, ({}, []))
         else:
-            reply(None, damage)
+            reply(None, verdict)
 
 
 def copy_store(env: lmdb.Environment, transaction: Transaction, path: Path) -> None:

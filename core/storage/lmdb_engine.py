@@ -39,6 +39,7 @@ from quorate.core.storage.lmdb_map import LmdbMap
 from quorate.core.storage.lmdb_open import FORMAT_TABLE, open_store
 from quorate.core.storage.lmdb_reader import LmdbReader
 from quorate.core.storage.lmdb_writer import LmdbWriter, Op
+from quorate.core.storage.pages import Verdict
 from quorate.core.storage.rewrite import OpenFile, Rewrite
 
 CallLater = Callable[[float, Callable[[], object]], object]
@@ -233,6 +234,8 @@ class LmdbEngine:
         if error is not None:
             self._finish(explain_commit(error, self.path, writer.bytes), fresh)
             return
+        if self.store.bad_pages and self.refusal is None:
+            self._reader.check_last_commit()
         self._counts["commits"] += 1
         self._counts["records"] += len(writer.ops)
         self._counts["bytes"] += writer.bytes
@@ -444,8 +447,8 @@ class LmdbEngine:
             return
         folder = path.parent if path else self.path
 
-        def reply(error: BaseException | None, damage: dict[str, str]) -> None:
-            self._answers.leave(partial(self._copied, folder, done, error, damage))
+        def reply(error: BaseException | None, verdict: Verdict) -> None:
+            self._answers.leave(partial(self._copied, folder, done, error, verdict))
 
         try:
             self._copier.start(self.store, path, reply)
@@ -453,11 +456,12 @@ class LmdbEngine:
             self._answers.soon(partial(done, explain_commit(error, folder, 0)))
 
     def _copied(
-        self, folder: Path, done: Done, error: BaseException | None, damage: dict[str, str]
+        self, folder: Path, done: Done, error: BaseException | None, verdict: Verdict
     ) -> None:
         self._copier.ended()
         self.store.is_verified |= error is None
-        self._reader.note_damage(damage)
+        self.store.bad_pages.update(verdict[1])
+        self._reader.note_damage(verdict[0])
         done(self.damage if error is None else explain_commit(error, folder, 0))
         waiting, self._after_copy = self._after_copy, []
         for callback in waiting:

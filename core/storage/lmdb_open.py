@@ -35,7 +35,7 @@ from quorate.core.storage.folder import (
 )
 from quorate.core.storage.lmdb_errors import explain_use
 from quorate.core.storage.lmdb_writer import Table
-from quorate.core.storage.pages import META_BYTES, Damage, Pages
+from quorate.core.storage.pages import META_BYTES, Damage, Pages, Verdict
 from quorate.core.storage.permissions import FILE_MODE
 from quorate.core.storage.redo_records import RedoCheckpoint
 from quorate.core.version import COMMAND_VERSION, VERSION
@@ -47,6 +47,8 @@ LIB_VERSION = 0
 """Selects LMDB 0.9. py-lmdb 3 bundles two engines with incompatible files."""
 REWRITE_PREFIX = "rewrite-"
 """How the name of the folder starts in which `rewrite.py` builds a new data file."""
+SPREAD = "spread"
+"""The field of the marker that says why no key of the store can be trusted any more."""
 VERIFY_AT_OPEN_BYTES_MAX = 256 << 20
 """A larger file is verified after it is opened. A host has four files, and ten seconds for all."""
 
@@ -75,6 +77,8 @@ class OpenStore:
     """The data file, which `pages.py` reads."""
     damage: dict[str, str]
     """What is known to be damaged, as in `Pages.verify`. It only grows."""
+    bad_pages: set[int]
+    """The pages that are known to be unreadable."""
     is_verified: bool
     """Whether every page has been looked at, so that tables without `damage` are intact."""
 
@@ -193,11 +197,13 @@ def _open_locked(
     for leftover in folder.glob(f"{REWRITE_PREFIX}*"):
         remove_tree(leftover)
     marker = read_marker(folder)
+    if marker and SPREAD in marker:
+        raise damaged(folder / DATA_FILE, str(marker[SPREAD]))
     found = check_data_file(folder, initialised=marker is not None)
     used = 0 if found is None else (found.last_page + 1) * found.page_size_bytes
     is_small = used <= VERIFY_AT_OPEN_BYTES_MAX
     only = None if is_small and not is_trusted else FORMAT_TABLE
-    damage = {} if found is None else _verify(folder / DATA_FILE, found, only)
+    damage, bad_pages = ({}, ()) if found is None else _verify(folder / DATA_FILE, found, only)
     for table in damage.keys() - names:  # a damaged name would make LMDB create an empty table
         raise damaged(folder / DATA_FILE, damage[table])
     try:
@@ -225,10 +231,12 @@ def _open_locked(
         env.close()
         raise
     known, held, facts = handles
-    return OpenStore(env, known, lock, held, facts, file, damage, is_small or is_trusted)
+    return OpenStore(
+        env, known, lock, held, facts, file, damage, set(bad_pages), is_small or is_trusted
+    )
 
 
-def _verify(path: Path, newest: Meta, only: str | None) -> dict[str, str]:
+def _verify(path: Path, newest: Meta, only: str | None) -> Verdict:
     with path.open("rb") as file:
         handle = file.fileno()
         metas = [
@@ -236,7 +244,7 @@ def _verify(path: Path, newest: Meta, only: str | None) -> dict[str, str]:
         ]
         try:
             # With a damaged number, the newer meta page could pass for the older one.
-            metas[1 - newest.transaction % 2].check_number()
+            metas[1 - newest.transaction % 2].last_freed()
         except Damage as error:
             raise damaged(path, str(error)) from None
         return metas[newest.transaction % 2].verify(only)

@@ -10,6 +10,7 @@ therefore read through `pages.py`, which is about a hundred times slower and pro
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
 
@@ -20,9 +21,9 @@ from quorate.core.storage.checksums import unseal
 from quorate.core.storage.committer import Transaction
 from quorate.core.storage.engine import Record, no_table
 from quorate.core.storage.file_errors import damaged
-from quorate.core.storage.folder import DATA_FILE
+from quorate.core.storage.folder import DATA_FILE, write_marker
 from quorate.core.storage.lmdb_errors import explain_use
-from quorate.core.storage.lmdb_open import OpenStore
+from quorate.core.storage.lmdb_open import SPREAD, OpenStore
 from quorate.core.storage.pages import END, WHOLE_FILE, Damage, Pages
 
 
@@ -44,6 +45,19 @@ class LmdbReader:
         store.damage.update(damage | store.damage)
         is_confined = store.is_verified and WHOLE_FILE not in store.damage
         self._suspects = set(store.damage if is_confined else self._tables)
+
+    def check_last_commit(self) -> None:
+        """Distrust the whole file, also after a restart, if LMDB has rewritten a bad page.
+
+        Its split or merge can leave keys on the wrong side of an intact page.
+        """
+        store, why = self._store, "a write has spread the damage of a page"
+        with self._begin() as transaction, suppress(Damage, OSError):
+            freed = Pages(store.file.fileno(), store.meta_of(transaction)).last_freed()
+            if not store.bad_pages.isdisjoint(freed):
+                store.bad_pages.clear()
+                self.note_damage({WHOLE_FILE: why})
+                write_marker(self._folder, {SPREAD: why})
 
     def get(self, table: str, key: bytes) -> bytes | None:
         try:
@@ -120,6 +134,8 @@ class LmdbReader:
         self, transaction: Transaction, table: str, edge: bytes, *, reverse: bool
     ) -> Iterator[Record]:
         store = self._store
+        if store.bad_pages:  # the engine may not have heard of the last commit yet
+            self.check_last_commit()
         if WHOLE_FILE in store.damage:
             raise Damage(store.damage[WHOLE_FILE])
         pages = Pages(store.file.fileno(), store.meta_of(transaction))

@@ -30,6 +30,13 @@ Op = tuple[Any, bytes, bytes | None, bool]
 """(database, key or start, record or stop, is a put). A delete is a range of one key."""
 
 _NEXT_TO_NOTHING_BYTES = 1024
+_DAMAGE = (
+    lmdb.CorruptedError,
+    lmdb.CursorFullError,
+    lmdb.IncompatibleError,
+    lmdb.PageFullError,
+    lmdb.PageNotFoundError,
+)
 
 
 class LmdbWriter(Writer):
@@ -141,7 +148,7 @@ class LmdbWriter(Writer):
         self.ops.append(op)
 
     def _overflow(self, error: lmdb.Error) -> None:
-        if isinstance(error, (lmdb.CorruptedError, lmdb.PageNotFoundError)):
+        if isinstance(error, _DAMAGE):
             self.damage = str(error)  # the commit reports it, because a flush has no caller
         elif not isinstance(error, (lmdb.MapFullError, lmdb.BadTxnError)):
             raise error

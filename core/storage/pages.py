@@ -12,7 +12,7 @@ import json
 import os
 import sys
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from operator import lt
 from struct import Struct
@@ -36,6 +36,8 @@ _INTEGER_KEYS = 8
 
 Entry = tuple[bytes, bytes | str]
 """(key, record), or (b"", what is wrong) in the place of a damaged record or page."""
+Verdict = tuple[dict[str, str], list[int]]
+"""(the first damage of each table or of `WHOLE_FILE`, the numbers of the unreadable pages)"""
 
 
 class Damage(Exception):
@@ -55,20 +57,19 @@ class Pages:
         self._used: bytearray | None = None
         """During `verify`, which pages were seen."""
         self._is_shared = False
+        self._bad_pages: list[int] = []
 
-    def verify(self, only: str | None = None) -> dict[str, str]:
-        """Return the first damage of each table, or of `WHOLE_FILE`.
+    def verify(self, only: str | None = None) -> Verdict:
+        """Verify every page and record.
 
         With `only`, that table is verified, along with the free list and the list of tables.
         """
         damage: dict[str, str] = {}
         try:
-            self.check_number()
+            self.last_freed()
             self._used = bytearray(self._last_page + 1)
             for _, value in self._whole(self._free_list):
-                numbers = memoryview(value).cast("Q")
-                _require(numbers[0] < len(numbers), "its free list is cut short")
-                for number in numbers[1 : 1 + numbers[0]]:
+                for number in _numbers(value):
                     self._claim(number, 1)
             for name, tree in self._whole(self._catalog):
                 table = name.decode(errors="replace")
@@ -85,12 +86,18 @@ class Pages:
             _require(not self._is_shared, "a page has two uses")
         except _UNREADABLE as error:
             damage[WHOLE_FILE] = str(error)
-        return damage
+        return damage, self._bad_pages
 
-    def check_number(self) -> None:
-        """Raise `Damage` unless the transaction has the number under which it freed pages."""
-        key, _ = next(self._entries(self._free_list, None, END, reverse=True), (b"", b""))
-        _require(not key or int.from_bytes(key) == self._transaction, "a meta page is invalid")
+    def last_freed(self) -> Sequence[int]:
+        """Return the pages that the transaction has replaced or dropped.
+
+        Raises `Damage` if it has another number than the one under which it freed them.
+        """
+        key, value = next(self._entries(self._free_list, None, END, reverse=True), (b"", ""))
+        if isinstance(value, str):
+            return ()
+        _require(int.from_bytes(key) == self._transaction, "a meta page is invalid")
+        return _numbers(value)
 
     def read(self, table: str, key: bytes, *, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
         """Yield the records of a table from `key` on, or those before `key` in reverse.
@@ -132,6 +139,7 @@ class Pages:
                 ends = [*keys[1:], high]
                 _require(low <= keys[0] and all(map(lt, keys, ends)), "its keys are out of order")
             except _UNREADABLE as error:
+                self._bad_pages.append(number)
                 yield b"", f"page {number} is unreadable ({error})"
                 return
             first = bisect_left(keys, start) if depth == 1 or reverse else bisect_right(ends, start)
@@ -199,6 +207,13 @@ class Pages:
         if self._used is not None:
             self._is_shared |= 1 in self._used[number : number + count]
             self._used[number : number + count] = b"\1" * count
+
+
+def _numbers(record: bytes) -> Sequence[int]:
+    """Return the pages in a record of the free list."""
+    count = int.from_bytes(record[:8], "little")
+    _require(8 * count + 8 <= len(record), "its free list is cut short")
+    return memoryview(record)[8 : 8 * count + 8].cast("Q")
 
 
 def _intact(entries: Iterator[Entry]) -> Iterator[tuple[bytes, bytes]]:

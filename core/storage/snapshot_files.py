@@ -221,7 +221,7 @@ class SnapshotStore:
         newest = newest_meta(path)
         with path.open("rb") as file:  # an earlier release sends its state without verifying it
             file.seek(newest.transaction % 2 * newest.page_size_bytes)
-            for why in find_damage(file.fileno(), file.read(META_BYTES), self._closed).values():
+            for why in find_damage(file.fileno(), file.read(META_BYTES), self._closed)[0].values():
                 raise CorruptStorage(f"the snapshot {manifest['id']} is damaged: {why}")
         self._complete_file(path, manifest)
 

@@ -19,10 +19,10 @@ from quorate.core.storage import pages
 
 THREAD_BYTES_MAX = 1 << 20
 """Up to this size, starting a process costs more than the verification."""
-POLL_S = 0.02
+POLL_S = 0.05
 
 
-def find_damage(handle: int, meta: bytes, cancelled: Event) -> dict[str, str]:
+def find_damage(handle: int, meta: bytes, cancelled: Event) -> pages.Verdict:
     """Return the result of `Pages.verify`. This blocks. Raises `Stopped` once `cancelled`."""
     # In a frozen or embedded interpreter, `sys.executable` would start the application again.
     is_python = Path(sys.executable or "").name.lower().startswith("python")
@@ -34,9 +34,9 @@ def find_damage(handle: int, meta: bytes, cancelled: Event) -> dict[str, str]:
                 command, stdin=handle, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
             ) as child,
         ):
-            while child.poll() is None:
-                if cancelled.wait(POLL_S):
-                    child.kill()
-                    raise Stopped("the store was closed while it was verified")
-            return json.loads(child.communicate()[0])
+            while not cancelled.is_set():
+                with suppress(subprocess.TimeoutExpired):
+                    return json.loads(child.communicate(timeout=POLL_S)[0])
+            child.kill()
+            raise Stopped("the store was closed while it was verified")
     return pages.Pages(handle, meta).verify()

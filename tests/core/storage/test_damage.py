@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from quorate.core.errors import CorruptStorage, Stopped, WrongDataFolder
+from quorate.core.errors import CorruptStorage, Overloaded, Stopped, WrongDataFolder
 from quorate.core.storage import copier, lmdb_open, pages, verification
 from quorate.core.storage.folder import DATA_FILE, newest_meta
 from quorate.core.storage.lmdb_reader import LmdbReader
@@ -223,6 +223,26 @@ def test_a_write_that_meets_a_damaged_page_fails_its_commit(tmp_path: Path) -> N
         assert isinstance(bench.commit(), CorruptStorage)
 
 
+@pytest.mark.parametrize("is_checked", [True, False])
+def test_writes_do_not_turn_a_damaged_page_into_wrong_answers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_checked: bool
+) -> None:
+    if not is_checked:  # the injected bug
+        monkeypatch.setattr(LmdbReader, "check_last_commit", lambda self: None)
+    model = filled(tmp_path, 3)
+    if newest_meta(tmp_path / DATA_FILE).page_size_bytes != 4096:
+        pytest.skip("the seed depends on the page size")
+    damaged = with_damage((tmp_path / DATA_FILE).read_bytes(), random.Random(257), 4096)
+    (tmp_path / DATA_FILE).write_bytes(damaged)
+    bench = lmdb_bench(tmp_path)
+    with closing(bench.engine) as engine:
+        churn(bench, model, random.Random(257), 300)
+        assert any(wrong_answers(engine, model, random.Random(0))) != is_checked
+    if is_checked:
+        with pytest.raises(CorruptStorage, match="has spread"):
+            lmdb_bench(tmp_path)
+
+
 def test_a_healthy_file_is_never_reported_during_writes_and_rewrites(tmp_path: Path) -> None:
     model: Model = {table: {} for table in TABLES}
     bench, rng = lmdb_bench(tmp_path, map_size_bytes=1 << 17), random.Random(1)
@@ -235,7 +255,8 @@ def test_a_healthy_file_is_never_reported_during_writes_and_rewrites(tmp_path: P
                 engine.writer().delete_range("log", rng.choice((b"", b"key-0100")), None)
             churn(bench, model, rng, rng.choice((1, 300)))
         bench.run_until(lambda: len(outcomes) == 60)
-        assert outcomes == [None] * 60
+        # A rewrite may outgrow the small map.
+        assert [error for error in outcomes if error and not isinstance(error, Overloaded)] == []
         assert engine.damage is None
 
 
@@ -260,7 +281,7 @@ def test_a_snapshot_of_an_unverified_state_is_refused(
 ) -> None:
     source, target = FileSite(tmp_path / "a"), FileSite(tmp_path / "b")
     hide(source.engine.path, source.fill(1)[70][1])
-    monkeypatch.setattr(copier, "find_damage", lambda *_: {})  # as in an earlier release
+    monkeypatch.setattr(copier, "find_damage", lambda *_: ({}, []))  # as in an earlier release
     manifest = source.export(7)
     send(source, target, manifest)
     assert "fails its checksum" in str(target.finish(manifest["id"]))
