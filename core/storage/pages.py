@@ -56,7 +56,8 @@ class Pages:
         self._page_bytes: int = _TREE.unpack(self._free_list)[0]
         self._used: bytearray | None = None
         """During `verify`, which pages were seen."""
-        self._is_shared = False
+        self._is_misled = False
+        """Whether a pointer or a key of a branch leads to the wrong page."""
         self._bad_pages: list[int] = []
 
     def verify(self, only: str | None = None) -> Verdict:
@@ -83,7 +84,7 @@ class Pages:
                 is_complete = table in damage or records == _TREE.unpack(tree)[3]
                 _require(is_complete, f"table {table!r} has lost records")
             # A wrong pointer can lead to an outdated page, whose checksums are all valid.
-            _require(not self._is_shared, "a page has two uses")
+            _require(not self._is_misled, "its index leads to a wrong page")
         except _UNREADABLE as error:
             damage[WHOLE_FILE] = str(error)
         return damage, self._bad_pages
@@ -137,6 +138,12 @@ class Pages:
                 if depth > 1:
                     keys[0] = low  # LMDB ignores the first key of a branch
                 ends = [*keys[1:], high]
+                if keys[0] < low or keys[-1] >= high:
+                    # If that key is intact, a branch above sends writes to the wrong pages.
+                    at = 0 if keys[0] < low else -1
+                    self._is_misled |= depth > 1 or bool(
+                        self._record(keys[at], values[at], seed)[0]
+                    )
                 _require(low <= keys[0] and all(map(lt, keys, ends)), "its keys are out of order")
             except _UNREADABLE as error:
                 self._bad_pages.append(number)
@@ -205,7 +212,7 @@ class Pages:
     def _claim(self, number: int, count: int) -> None:
         _require(2 <= number <= self._last_page + 1 - count, "a page is outside the file")
         if self._used is not None:
-            self._is_shared |= 1 in self._used[number : number + count]
+            self._is_misled |= 1 in self._used[number : number + count]
             self._used[number : number + count] = b"\1" * count
 
 

@@ -243,6 +243,19 @@ def test_writes_do_not_turn_a_damaged_page_into_wrong_answers(
             lmdb_bench(tmp_path)
 
 
+def test_a_damaged_key_of_a_branch_is_not_confined_to_one_page(tmp_path: Path) -> None:
+    filled(tmp_path)
+    data = bytearray((tmp_path / DATA_FILE).read_bytes())
+    page_bytes = newest_meta(tmp_path / DATA_FILE).page_size_bytes
+    for at in range(2 * page_bytes, len(data), page_bytes):
+        if data[at + 10] == 1:  # a branch: raise the key of its second child
+            node = at + struct.unpack_from("<H", data, at + 18)[0]
+            data[node + 8 + len(b"key-000")] += 1
+    (tmp_path / DATA_FILE).write_bytes(data)
+    with pytest.raises(CorruptStorage, match="leads to a wrong page"):
+        lmdb_bench(tmp_path)
+
+
 def test_a_healthy_file_is_never_reported_during_writes_and_rewrites(tmp_path: Path) -> None:
     model: Model = {table: {} for table in TABLES}
     bench, rng = lmdb_bench(tmp_path, map_size_bytes=1 << 17), random.Random(1)
