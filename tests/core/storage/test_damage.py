@@ -141,6 +141,17 @@ def test_a_damaged_transaction_number_does_not_undo_a_commit(tmp_path: Path, slo
         assert wrong_answers_after(tmp_path, bytes(damaged), model) == []
 
 
+def test_a_key_that_damage_has_moved_down_is_not_reported_as_missing(tmp_path: Path) -> None:
+    bench = lmdb_bench(tmp_path)
+    assert bench.write(key_1_x=b"1", key_2_x=b"2", key_3_x=b"3") is None
+    bench.engine.close()
+    hide(tmp_path, b"key_2_x")
+    with closing(lmdb_bench(tmp_path).engine) as engine:
+        with pytest.raises(CorruptStorage):
+            engine.get("log", b"key_2_x")
+        assert engine.get("log", b"key_3_x") == b"3"
+
+
 def test_a_damaged_table_name_does_not_empty_the_table(tmp_path: Path) -> None:
     filled(tmp_path)
     hide(tmp_path, b"meta")
