@@ -187,7 +187,7 @@ class StateAdapter:
 
     def close(self) -> None:
         """Close the engine; nothing is flushed."""
-        self._engine.close()
+        self.store.close()
 
     def statistics(self) -> dict[str, Any]:
         return {

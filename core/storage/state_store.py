@@ -248,6 +248,11 @@ class StateStore:
             done(Stopped("the state was replaced by a snapshot"))
         return old
 
+    def close(self) -> None:
+        """Abandon the flush in progress, and close the engine."""
+        self._epoch += 1
+        self._engine.close()
+
     def _freeze(self) -> None:
         """Freeze the active layer, on top of any frozen layer that a full disk left unflushed."""
         if self._active.records == 0:

@@ -315,6 +315,18 @@ def test_a_mark_put_with_the_writes_becomes_durable_with_them_and_not_alone() ->
         assert applied in (0, 4, 8, 11)
 
 
+def test_closing_abandons_a_flush_that_has_slices_left() -> None:
+    store, _, _, time = memory_store(flush_slice_records=2)
+    for index in range(10):
+        store.put("kv", b"entry-%02d" % index, b"x")
+    outcomes: list[Exception | None] = []
+    store.flush(outcomes.append)
+    store.close()
+    for _ in range(20):
+        time.step()
+    assert outcomes == []
+
+
 def test_injected_a_disk_that_tears_transactions_is_caught() -> None:
     """The same scenario on a disk that keeps only part of a commit: the mark and the records
     disagree.
