@@ -21,6 +21,7 @@ from quorate.core.storage.pages import WHOLE_FILE
 from quorate.core.tasks import start_task
 from quorate.hosts.datadir.folder import completion
 from quorate.hosts.health.collect import HealthCollector
+from quorate.hosts.health.stop_check import is_caught_up
 from quorate.hosts.membership.members import Members
 from quorate.hosts.runtime.runtime import Runtime
 
@@ -90,12 +91,7 @@ async def _stop_unless_needed(
     intact = [
         voter
         for voter in findings.voters
-        if voter in findings.older
-        or (
-            (report := findings.reports.get(voter))
-            and report["ready"]
-            and not (report["waits_for"] or report.get("corrupt"))
-        )
+        if is_caught_up(findings, voter) and not findings.reports.get(voter, {}).get("corrupt")
     ]
     if 2 * len(intact) > len(findings.voters):
         runtime.on_fatal(error)

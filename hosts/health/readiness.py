@@ -28,5 +28,5 @@ def not_ready_reason(status: Mapping[str, Any]) -> str | None:
     if status.get("disk_hangs"):
         return "the disk of this host hangs"
     if status.get("ready") is False or status.get("catching_up"):
-        return "the host is not ready: it is starting, or its state is behind"
+        return "the host is not ready: it is starting, catching up or verifying its files"
     return status.get("waits_for")

@@ -32,7 +32,7 @@ async def ok_to_stop(
 
 def _of_voters(found: Findings, host: str) -> list[DetectedProblem]:
     others, needed = set(found.voters) - {host}, len(found.voters) // 2 + 1
-    able = {one for one in others if _is_caught_up(found, one)}
+    able = {one for one in others if is_caught_up(found, one)}
     # The next leader needs its own links to a majority.
     linked = max((sum(_are_linked(found, a, b) for b in able) for a in able), default=0)
     if linked >= needed:
@@ -49,7 +49,8 @@ def _of_voters(found: Findings, host: str) -> list[DetectedProblem]:
     return [DetectedProblem("no_quorum", sorted(others - able), what, remedy)]
 
 
-def _is_caught_up(found: Findings, host: str) -> bool:
+def is_caught_up(found: Findings, host: str) -> bool:
+    """Return whether a member counts for the majority that must remain."""
     report = found.reports.get(host)
     if report is None:  # the first release has no reports, so only a newer leader knows its lag
         works = host in found.older
