@@ -37,7 +37,7 @@ def now():
 
 async def work(seconds, name="job"):
     events.append(f"{name} started")
-    await asyncio.sleep(seconds)
+    await wait(seconds)
     events.append(f"{name} finished")
 
 
