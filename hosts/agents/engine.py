@@ -11,8 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import NO_TIMER, SystemClock
+from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, WriteBatch
 from quorate.hosts.agents.components import AgentComponents
+from quorate.hosts.agents.directory import hosts
 from quorate.hosts.agents.health.watchdog import LoopStall, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
 from quorate.hosts.agents.runs.concurrency_keys import PLACES
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
 
 MESSAGES: Final = frozenset(("agents", "agents.load", "agents.probe"))
 """The types of messages between hosts that belong to agents."""
-_WATCHED_NAMESPACES: Final = frozenset((RUNS, OPEN_RUNS, PLACES))
+_WATCHED_NAMESPACES: Final = frozenset((RUNS, OPEN_RUNS, PLACES, hosts.NAMESPACE))
 """The keys whose changes the components of `_dispatch` look for."""
 BEAT_S: Final = 0.2
 SWEEP_BEATS: Final = 25
@@ -171,6 +173,11 @@ class AgentEngine:
                 self._on_leases_gone(gone)
             if self._check_timer is NO_TIMER and not self._stopped:  # host rows may have been added
                 self._check_timer = self._group.scheduler.call_later(CHECK_S, self._on_check)
+        # At once, or this host would go on placing agents on a host that is leaving.
+        if any(
+            key.startswith(hosts.PREFIX) for key in changed_keys(effects.events, hosts.NAMESPACE)
+        ):
+            self._check_hosts()
         changes, downs, message_keys = (
             effects.agent_changes,
             effects.agent_downs,

@@ -131,6 +131,18 @@ async def test_a_host_serves_again_after_an_abandoned_removal():
         assert events.count("job finished") == 2
 
 
+@pytest.mark.parametrize("how", ["stop", "leave"])
+@pytest.mark.runner(run=run)
+async def test_no_agent_starts_on_a_leaving_host(how):
+    async with busy_host(3, job_s=2, role="follower") as (_, host, (asked, _)):
+        leaving = asyncio.create_task(getattr(host, how)())
+        await wait(0.1)
+        names = [f"reports {number}" for number in range(6)]
+        await asyncio.gather(*(asked.agents.start(Reports, name) for name in names))
+        assert host.id not in {asked.machine.agent(name).host for name in names}
+        await leaving
+
+
 # --- the deadline ---------------------------------------------------------------------------------
 
 
