@@ -30,7 +30,7 @@ class Tokens:
 
     Attributes:
         is_open: Whether the API needs no token.
-        problems: Why each refused file is not in use, by its path.
+        problems: What is wrong with each faulty file, by its path.
     """
 
     def __init__(self, fixed: Mapping[str, str], files: Mapping[str, str]) -> None:
@@ -45,7 +45,7 @@ class Tokens:
         self.problems: dict[str, str] = {}
         self._streams: dict[Callable[[], None], Token] = {}
         for role, path in self.files.items():
-            _warn_of_surprises(path, self._texts[role])
+            _warn_if_empty(path, self._texts[role])
 
     def find(self, secret: str) -> Token | None:
         """Look a token up with constant-time comparisons. `secret` may hold undecodable bytes."""
@@ -67,10 +67,13 @@ class Tokens:
         for role, path in self.files.items():
             try:
                 self._reload(role, path)
+                # A start accepts such a token, as it always has.
+                if any(secret.startswith("#") for secret, _ in token_lines(self._texts[role])):
+                    raise ConfigError('its only line starts with "#", but is in use as a token')
                 self.problems.pop(path, None)
             except ConfigError as error:
                 if path not in self.problems:
-                    log.warning("the token file %s is refused: %s", path, error)
+                    log.warning("the token file %s is faulty: %s", path, error)
                 self.problems[path] = str(error)
 
     def _reload(self, role: str, path: str) -> None:
@@ -81,19 +84,17 @@ class Tokens:
         # A file may be half-written, so wait for two equal reads.
         if text != previous or (text == self._texts[role] and role not in self._revoked):
             return
-        valid_text = self._texts[role]
-        former, listed = dict(token_lines(valid_text)), dict(token_lines(text))
+        former, listed = dict(token_lines(self._texts[role])), dict(token_lines(text))
         self._revoked[role] = former.keys() - listed
         try:
             # Otherwise the last comment, or "#" followed by a leaked token, would become a token.
-            for secret in listed.keys() - former:
-                if secret.startswith("#") and secret.lstrip("#") in valid_text:
-                    raise ConfigError("its only line is a comment: delete that line")
+            if any(secret.startswith("#") for secret in listed.keys() - former):
+                raise ConfigError("its only line is a comment: delete that line")
             parse_tokens({**self._texts, role: text}, self.files)
             self._texts[role] = text
             del self._revoked[role]
             log.info("reloaded the token file %s", path)
-            _warn_of_surprises(path, text)
+            _warn_if_empty(path, text)
         finally:
             self.accepted = [
                 token
@@ -105,9 +106,6 @@ class Tokens:
                     disconnect()
 
 
-def _warn_of_surprises(path: str, text: str) -> None:
-    """Warn of a valid file that may not mean what its author thinks."""
-    if not (lines := token_lines(text)):
+def _warn_if_empty(path: str, text: str) -> None:
+    if not token_lines(text):
         log.warning("the token file %s has no token, so nobody has its role", path)
-    elif lines[0][0].startswith("#"):
-        log.warning('the only line of %s is a token, although it starts with "#"', path)

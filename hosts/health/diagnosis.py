@@ -587,7 +587,7 @@ def _of_certificates(host: str, report: Report) -> Iterator[DetectedProblem]:
 def _of_token_files(host: str, report: Report) -> Iterator[DetectedProblem]:
     remedy = "Correct the file. Until then, it adds no tokens, and a restart may fail."
     for path, why in report.get("token_problems", {}).items():
-        what = f"host {host} refuses the token file {path}"
+        what = f"the token file {path} of host {host} is faulty"
         yield DetectedProblem("token_file", [host], what, remedy, why)
 
 

@@ -83,7 +83,7 @@ async def test_every_token_changes_under_load(cluster, tmp_path):
         await client.request("snapshots.create")
         await AdminClient(cluster.address, token, 60).ask("POST", "/v1/snapshots")
         await until(lambda: logged("with the token 'new' of operate") == 2)
-    assert not logged("long-secret") and not logged("is refused")
+    assert not logged("long-secret") and not logged("is faulty")
 
 
 @scenario

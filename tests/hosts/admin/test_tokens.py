@@ -31,7 +31,6 @@ def settle(tokens):
         (f"{NEW} shop-january-2027\n", [NEW]),
         (f"{NEW} a name of several words, which is longer than the token\r\n", [NEW]),
         (f"#{OLD} old\n{NEW} new\n", [NEW]),
-        (f"#{NEW}\n", [f"#{NEW}"]),
         ("", []),
         ("\n", []),
         ("# revoked\n", []),
@@ -56,12 +55,20 @@ def test_an_invalid_file_revokes_but_adds_nothing(file, tokens, rest, kept, capl
     assert settle(tokens) == [OLD] and not tokens.problems
 
 
-@pytest.mark.parametrize("rest", [f"#{OLD} old\n", "#################### tokens\n"])
+@pytest.mark.parametrize(
+    "rest", [f"#{OLD} old\n", "#################### tokens\n", "#revoked-2027-01-04\n"]
+)
 def test_a_comment_that_remains_alone_does_not_become_a_token(file, tokens, rest):
     file.write_text(f"#################### tokens\n{OLD} old\n")
     assert settle(tokens) == [OLD]
     file.write_text(rest)
     assert settle(tokens) == [] and tokens.problems
+
+
+def test_a_sole_token_that_looks_like_a_comment_works_from_the_start_and_is_reported(file):
+    file.write_text(f"#{NEW}\n")
+    tokens = Tokens({}, {"read": str(file)})
+    assert settle(tokens) == [f"#{NEW}"] and "in use as a token" in tokens.problems[str(file)]
 
 
 @pytest.mark.parametrize("text", [None, "x" * (2 << 20)], ids=["missing", "unreadable"])
@@ -70,7 +77,7 @@ def test_a_file_that_cannot_be_read_revokes_nothing_and_is_logged_once(file, tok
     if text:
         file.write_text(text)
     assert settle(tokens) == [OLD] and tokens.problems
-    assert caplog.text.count("is refused") == 1
+    assert caplog.text.count("is faulty") == 1
 
 
 def test_reloading_one_file_revives_no_token_of_another(file, tmp_path):
@@ -88,6 +95,6 @@ def test_only_the_removal_of_its_token_ends_a_stream(file, tokens, caplog):
         for text in ("", f"{NEW}\n", *[f"{NEW}\n{OLD} renamed\n"] * 2, f"{NEW}\n"):
             file.write_text(text)
             tokens.on_tick()
-        assert tokens.find(NEW) and not ended and "is refused" not in caplog.text
+        assert tokens.find(NEW) and not ended and "is faulty" not in caplog.text
         tokens.on_tick()
         assert ended and not tokens.find(OLD)
