@@ -1,7 +1,7 @@
 """Keeps a name registered for as long as its process runs, for `Registry.keep_registered`.
 
-Each kept name has a lease of its own, and ending that lease is the only way in which a keeper
-removes a binding. A command that arrives late therefore cannot harm another holder.
+Each kept name has a lease of its own, and is removed only by that lease's end or by its epoch. A
+command that arrives late therefore cannot harm another holder.
 
 Invariants:
 
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final, Unpack
+from typing import Final
 
 from quorate.core.background_calls import call_context
 from quorate.core.error_logging import log
@@ -27,7 +27,6 @@ from quorate.core.errors import (
     Timeout,
     Unavailable,
 )
-from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import STOPPED, Lease, Leases
 from quorate.core.group.transport import GroupTransport
@@ -64,6 +63,8 @@ class NameKeeper:
         self._holder = holder
         self._lease: Lease | None = None
         self._is_registered = False
+        self._epoch = 0
+        self._owns_lease = True
         self._first: asyncio.Future[Registration] = group.own_loop.create_future()
         self._obstacle: QuorateError = Timeout(f"name {name!r} was not registered in time")
         self.task = leases.keepers.spawn(self._keep())
@@ -78,12 +79,16 @@ class NameKeeper:
             raise self._obstacle
         return self._first.result()
 
-    async def release(self, **change: Unpack[WriteKeywords]) -> bool:
-        """Stop keeping the name and remove its binding. Return whether there was one."""
+    async def stop(self) -> int:
+        """Stop keeping the name, but not its lease. Return the last binding's epoch, or 0."""
+        self._owns_lease = False
         await cancel_and_wait([self.task])
-        if self._lease is not None:
-            await self._lease.revoke(**change)
-        return self._is_registered
+        return self._epoch
+
+    def drop_lease(self) -> None:
+        """End the lease in the background, and with it any binding that remains."""
+        if self._lease and self._lease.lost != STOPPED:  # a killed host releases nothing
+            self._leases.drop(self._lease)
 
     async def _keep(self) -> None:
         call_context.set(None)  # the task outlives the turn or step that started it
@@ -101,8 +106,8 @@ class NameKeeper:
                     await asyncio.sleep(RETRY_S)
         finally:
             self._group.error_log.succeeded(what)
-            if self._lease and self._lease.lost != STOPPED:  # a killed host releases nothing
-                self._leases.drop(self._lease)
+            if self._owns_lease:
+                self.drop_lease()
 
     async def _check_and_wait(self, what: str) -> None:
         """Register the name if necessary, and wait until it changes or its lease may be lost."""
@@ -118,7 +123,7 @@ class NameKeeper:
             raise
         else:
             self._group.error_log.succeeded(what)
-            self._is_registered = True
+            self._is_registered, self._epoch = True, binding.epoch
             self._meta = binding.meta  # so that `update_meta` outlasts this binding
             if not self._first.done():
                 self._first.set_result(binding)

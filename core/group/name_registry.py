@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 from quorate.core import codec
 from quorate.core.error_logging import log
-from quorate.core.errors import UsageError
+from quorate.core.errors import NotFound, UsageError
 from quorate.core.group.kv import Level
 from quorate.core.group.leases import REVOKED, STOPPED, Lease, Leases
 from quorate.core.group.mirror import Followed, follow
@@ -28,6 +28,8 @@ from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 from quorate.core.value_checks import check_text
 
+NO_EPOCH = 1 << 62
+"""No binding has this epoch."""
 LIST_NAMES_MAX = 10_000
 
 SCOPE = "name\0"
@@ -241,13 +243,26 @@ class Registry:
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
         check_text(name, "a name")
-        if keeper := self._keepers.pop(name, None):
-            return await keeper.release(timeout=timeout, request_id=request_id, retry=retry)
-        command = commands.name_unregister(name, epoch)
-        _, _, answer = await self._group.once.propose(
-            SCOPE + name, command, len(name), timeout, request_id, retry
-        )
-        _, removed_epoch = results.raise_for(answer, f"unregister {name!r}")
+        keeper = self._keepers.get(name)
+        try:
+            if keeper is not None:
+                epoch = await keeper.stop() or NO_EPOCH
+            command = commands.name_unregister(name, epoch)
+            _, _, answer = await self._group.once.propose(
+                SCOPE + name, command, len(name), timeout, request_id, retry
+            )
+        finally:
+            if keeper is not None:
+                keeper.drop_lease()
+        # Only now, so that a repeat after an error still spares the bindings of others.
+        if keeper is not None and self._keepers.get(name) is keeper:
+            del self._keepers[name]
+        try:
+            _, removed_epoch = results.raise_for(answer, f"unregister {name!r}")
+        except NotFound:  # the name has another binding
+            if keeper is None:
+                raise
+            return False
         self._leased_names.pop(name, None)
         return removed_epoch > 0
 

@@ -275,6 +275,16 @@ async def _nothing(*args):
     pass
 
 
+@on_three
+async def test_a_repeated_unregister_spares_the_next_holder(cluster, a, b, c):
+    await a.registry.keep_registered("svc", "a")
+    assert await a.registry.unregister("svc", request_id="once")
+    await b.registry.keep_registered("svc", "b")
+    epoch = (await binding(c)).epoch
+    assert await a.registry.unregister("svc", request_id="once")
+    assert (await binding(c)).epoch == epoch
+
+
 async def _never_again(keeper, what, check=NameKeeper._check_and_wait):
     await (asyncio.Event().wait() if keeper._first.done() else check(keeper, what))
 
