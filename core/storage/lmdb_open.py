@@ -49,8 +49,8 @@ REWRITE_PREFIX = "rewrite-"
 """How the name of the folder starts in which `rewrite.py` builds a new data file."""
 SPREAD = "spread"
 """The field of the marker that says why no key of the store can be trusted any more."""
-VERIFY_AT_OPEN_BYTES_MAX = 256 << 20
-"""A larger file is verified after it is opened. A host has four files, and ten seconds for all."""
+VERIFY_AT_OPEN_BYTES_MAX = 64 << 20
+"""A larger file is verified after it is opened, because opening blocks the event loop."""
 
 _FORMAT_KEY = b"format"
 _REDO = "redo 1"

@@ -12,7 +12,7 @@ import json
 import os
 import sys
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice
 from operator import lt
 from struct import Struct
@@ -48,10 +48,13 @@ _UNREADABLE = (Damage, OSError, ShortRead, TypeError, IndexError, OverflowError)
 
 
 class Pages:
-    """The file `handle` as of the transaction whose meta page starts with `meta`."""
+    """The file `handle` as of the transaction whose meta page starts with `meta`.
 
-    def __init__(self, handle: int, meta: bytes) -> None:
-        self._handle = handle
+    `on_page` is called before each page is read, and may raise to end the reading.
+    """
+
+    def __init__(self, handle: int, meta: bytes, on_page: Callable[[], object] = tuple) -> None:
+        self._handle, self._on_page = handle, on_page
         self._free_list, self._catalog, self._last_page, self._transaction = _META.unpack(meta)
         self._page_bytes: int = _TREE.unpack(self._free_list)[0]
         self._used: bytearray | None = None
@@ -210,6 +213,7 @@ class Pages:
         return os.pread(self._handle, size, at + _PAGE.size)
 
     def _claim(self, number: int, count: int) -> None:
+        self._on_page()
         _require(2 <= number <= self._last_page + 1 - count, "a page is outside the file")
         if self._used is not None:
             self._is_misled |= 1 in self._used[number : number + count]

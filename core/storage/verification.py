@@ -24,6 +24,11 @@ POLL_S = 0.05
 
 def find_damage(handle: int, meta: bytes, cancelled: Event) -> pages.Verdict:
     """Return the result of `Pages.verify`. This blocks. Raises `Stopped` once `cancelled`."""
+
+    def check_cancelled() -> None:
+        if cancelled.is_set():
+            raise Stopped("the store was closed while it was verified")
+
     # In a frozen or embedded interpreter, `sys.executable` would start the application again.
     is_python = Path(sys.executable or "").name.lower().startswith("python")
     if is_python and os.fstat(handle).st_size > THREAD_BYTES_MAX:
@@ -38,5 +43,4 @@ def find_damage(handle: int, meta: bytes, cancelled: Event) -> pages.Verdict:
                 with suppress(subprocess.TimeoutExpired):
                     return json.loads(child.communicate(timeout=POLL_S)[0])
             child.kill()
-            raise Stopped("the store was closed while it was verified")
-    return pages.Pages(handle, meta).verify()
+    return pages.Pages(handle, meta, check_cancelled).verify()

@@ -6,6 +6,7 @@ import os
 import random
 import struct
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Any
 
 import pytest
 
+import quorate
 from quorate.core.errors import CorruptStorage, Overloaded, Stopped, WrongDataFolder
 from quorate.core.storage import copier, lmdb_open, pages, verification
 from quorate.core.storage.folder import DATA_FILE, newest_meta
@@ -185,6 +187,16 @@ def test_a_large_file_proves_each_read_until_it_is_verified(
         assert list(wrong_answers(engine, model, random.Random(0))) == []
         assert isinstance(copy(bench, None), CorruptStorage)
         assert engine.store.is_verified
+
+
+def test_a_verification_in_a_thread_ends_when_it_is_cancelled(tmp_path: Path) -> None:
+    filled(tmp_path)
+    cancelled = threading.Event()
+    cancelled.set()
+    with closing(lmdb_bench(tmp_path).engine) as engine, engine.store.env.begin() as transaction:
+        meta = engine.store.meta_of(transaction)
+        with pytest.raises(quorate.Stopped):
+            verification.find_damage(engine.store.file.fileno(), meta, cancelled)
 
 
 @pytest.mark.parametrize("how", ["thread", "process", "broken process"])
