@@ -31,6 +31,7 @@ class WorkHandOver:
         self._runtime = runtime
         self._tasks = TaskSet(runtime.group.own_loop, "hand over work")
         self._timer = NO_TIMER
+        self._work: asyncio.Future[Any] | None = None
         runtime.group.requests.handle(HAND_OVER, self._on_request)
         runtime.group.requests.handle(STAY, lambda _, __, reply: reply(self.stay()))
 
@@ -39,13 +40,22 @@ class WorkHandOver:
         runtime = self._runtime
         runtime.departure.expects_removal = True
         runtime.departure.advance(Phase.FINISHING_WORK)
-        await asyncio.gather(runtime.drain_handlers(), runtime.agents.shutdown.move(timeout_s))
+        move = runtime.agents.shutdown.move(timeout_s)
+        work = self._work = asyncio.gather(runtime.drain_handlers(), move)
+        try:
+            await work
+        except asyncio.CancelledError:
+            if self._work is work:  # otherwise `stay` has cancelled it
+                raise
 
     def stay(self) -> None:
         """Take work again, because the removal was abandoned."""
         runtime = self._runtime
         if not runtime.group.is_removed() and runtime.departure.abandon():
             self._timer.cancel()
+            work, self._work = self._work, None
+            if work is not None:
+                work.cancel()  # a drain that began later would be taken for a stop
             runtime.queues.workers.resume()
             runtime.topics.wake_groups()
             runtime.agents.shutdown.stay()

@@ -227,6 +227,7 @@ class HostLease:
         row = self._row()
         data = row_value(row)
         command = commands.put(PREFIX + row.id, data, row.lease, NAMESPACE)
+        self._published = None  # unknown from now on, so a change back is written too
         _, _, answer = await self._group.propose(command, len(data) + 64, timeout_s)
         results.raise_for(answer, f"row of host {row.id!r}")
         self._published = row

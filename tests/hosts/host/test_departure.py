@@ -131,6 +131,21 @@ async def test_a_host_serves_again_after_an_abandoned_removal():
         assert events.count("job finished") == 2
 
 
+@pytest.mark.parametrize("iterations", [1, 2, 3, 4])
+@pytest.mark.runner(run=run)
+async def test_a_removal_that_is_abandoned_at_once_is_no_stop(iterations):
+    async with busy_host(3) as (_, host, (asked, _)):
+        handing_over = asyncio.create_task(host.members.work.run(5))
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        host.members.work.stay()
+        await handing_over
+        await asked.queue("exports").put(0)
+        await wait(1)
+        assert await asked.health() and "job finished" in events
+        assert not any(row.draining for row in asked.runtime.agents.parts.hosts.rows.values())
+
+
 @pytest.mark.parametrize("how", ["stop", "leave"])
 @pytest.mark.runner(run=run)
 async def test_no_agent_starts_on_a_leaving_host(how):
