@@ -19,9 +19,10 @@ from quorate.hosts.model.start_spec import spec_of
 NAMESPACE: Final = "quorate"
 PREFIX: Final = "host/"
 HOSTS_MAX: Final = 1000
-SPEAKS: Final = 3
+SPEAKS: Final = 4
 """The agent protocol version of this host. Version 1 is the first release. Version 2 adds request
 IDs, delivery levels, streams and cancellation. Version 3 adds arguments and results of over 4 MiB.
+Version 4 takes back an ask whose sender has moved, and sends it again under the new epoch.
 A message is never sent to a host whose version lacks what it needs.
 """
 

@@ -22,7 +22,6 @@ from quorate.core.errors import (
     NotCommitted,
     QuorateError,
 )
-from quorate.core.machine.commands import FOLLOWS_VERSION
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
@@ -286,7 +285,7 @@ class Inbox:
         It is returned, because its host knows whether the sender merely moved.
         """
         self._counts["fenced"] += 1
-        if envelope.kind == wire.ASK and self._group.machine.command_version < FOLLOWS_VERSION:
+        if envelope.kind == wire.ASK and self._directory.speaks(origin) < 4:
             # A host of an earlier release would send the ask again as it is.
             error = replaced_error(envelope.sender_name, envelope.sender_epoch)
             self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
