@@ -75,7 +75,10 @@ async def main() -> None:
 
     async with quorate.Host(args.id, data=args.data / args.id, peers=peers) as host:
         await host.ready(timeout=300)
-        await serve(host, args.id, index)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(serve(host, args.id, index))
+            # If the host fails, as on a damaged disk, exit so that a supervisor sees it.
+            raise RuntimeError(f"the host has stopped: {await host.wait_stopped()}")
 
 
 if __name__ == "__main__":

@@ -66,6 +66,8 @@ class DiskUsage:
         """By file and table, the bytes of each owner at the last scan."""
         self._scan: asyncio.Task[None] | None = None
         self._rest_until = float("-inf")
+        self.may_serve_damaged = False
+        """Whether the cluster is known to need this host despite a damaged file."""
 
     def files(self) -> dict[str, LmdbEngine]:
         """Return the usable files by name. Installing a snapshot replaces that of the state."""
@@ -83,8 +85,11 @@ class DiskUsage:
 
     @property
     def is_verifying(self) -> bool:
-        """Whether a file was too large to verify at the start, and that has not ended yet."""
-        return not all(file.store.is_verified for file in self.files().values())
+        """Whether a large file is not verified yet, or a damaged one may still stop the host."""
+        return not all(
+            file.store.is_verified and (self.may_serve_damaged or not file.damage)
+            for file in self.files().values()
+        )
 
     async def flush(self) -> None:
         """Write recent changes of the state to its file, unless the disk is full."""

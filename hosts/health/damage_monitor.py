@@ -88,12 +88,11 @@ async def _stop_unless_needed(
         return
     runtime.host_log.tell("problem", str(error), "error", same=str(error))
     findings = await survey.find(TIMEOUT_S, details=False)
-    intact = [
-        voter
-        for voter in findings.voters
-        if is_caught_up(findings, voter) and not findings.reports.get(voter, {}).get("corrupt")
-    ]
+    intact = [voter for voter in findings.voters if is_caught_up(findings, voter)]
     if 2 * len(intact) > len(findings.voters):
         runtime.on_fatal(error)
-    elif intact and runtime.group.leads:  # a damaged leader cannot send snapshots
+        return
+    # Without a leader, the others may only be missing because this host has just started.
+    runtime.disk.may_serve_damaged |= findings.leader is not None
+    if intact and runtime.group.leads:  # a damaged leader cannot send snapshots
         await members.transfer(intact[0], TIMEOUT_S)

@@ -445,7 +445,7 @@ def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
                 "cut_off", [host], what, NETWORK, f"{how}, but not the other way round"
             )
         else:
-            remedy = f"Start host {host}, or repair the network connection to it."
+            remedy = f"See its log. Start host {host}, or repair the network connection to it."
             if found.leader is not None:
                 remedy += f" If it is permanently lost, run `quorate member remove {host}`."
             yield DetectedProblem("down", [host], f"host {host} is down or cut off", remedy, risk)

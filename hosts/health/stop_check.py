@@ -55,7 +55,8 @@ def is_caught_up(found: Findings, host: str) -> bool:
     if report is None:  # the first release has no reports, so only a newer leader knows its lag
         works = host in found.older
     else:
-        works = not_ready_reason(report) is None
+        # A damaged host stops as soon as the others suffice, and cannot send snapshots.
+        works = not_ready_reason(report) is None and not report.get("corrupt")
     # The leader also sees a lag that the host has not heard of yet.
     return works and (found.lag(host) or 0) < BEHIND_ENTRIES
 

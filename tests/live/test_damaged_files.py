@@ -146,6 +146,20 @@ async def test_the_background_check_stops_a_host_whose_damage_nobody_reads(tmp_p
         assert isinstance(leader.failure, CorruptStorage)
 
 
+async def test_a_host_that_starts_damaged_is_never_relied_on(tmp_path, monkeypatch):
+    async with Cluster.local(3, folder=tmp_path, **FAST) as cluster:
+        await fill(cluster)
+        await cluster.stop_host("c")
+        damage(tmp_path / "c", STATE, "value-070")
+        monkeypatch.setattr(damage_monitor, "CHECK_EVERY_S", 1.0)
+        host = await cluster.restart("c")
+        async with asyncio.timeout(60):
+            while host.state == "running":
+                assert not host.status()["ready"]
+                assert not (await cluster.hosts["a"].ok_to_stop("b")).ok
+        assert isinstance(host.failure, CorruptStorage)
+
+
 async def test_a_sole_voter_serves_its_intact_keys(tmp_path):
     async with Cluster.local(1, folder=tmp_path / "hosts", **FAST) as cluster:
         await fill(cluster)
@@ -204,6 +218,7 @@ async def test_two_damaged_hosts_keep_the_majority_until_one_is_replaced(tmp_pat
         await until(lambda: intact.runtime.group.leads)
         await asyncio.sleep(0.5)
         assert (leader.state, follower.state) == ("running", "running")
+        await until(lambda: leader.status()["ready"] and follower.status()["ready"])
         await intact.kv.put("more", 1)
         await replace_folder(cluster, leader.id)
         await until(lambda: follower.state == "failed")
