@@ -78,14 +78,10 @@ class Retry:
                 f"delay and delay_max must be finite seconds, 0 or more, not {delay!r} and "
                 f"{delay_max!r}"
             )
-        if not all(
-            isinstance(one, type) and issubclass(one, BaseException) for one in error_classes(on)
-        ):
-            raise UsageError(f"on= takes an exception class or a tuple of them, not {on!r:.60}")
         self.tries = tries
         self.delay = delay
         self.delay_max = delay_max
-        self.on = on
+        self.on = check_classes("on", on)
 
     def __repr__(self) -> str:
         names = " | ".join(one.__name__ for one in error_classes(self.on))
@@ -231,6 +227,16 @@ def error_classes(on: object) -> list[Any]:
         parts = get_args(on) if isinstance(on, UnionType) else cast("tuple[object, ...]", on)
         return [one for part in parts for one in error_classes(part)]
     return [on]
+
+
+def check_classes(option: str, given: ErrorClasses) -> ErrorClasses:
+    """Validate an option that takes exception classes. Raises `UsageError`."""
+    for cls in error_classes(given):
+        if not (isinstance(cls, type) and issubclass(cls, BaseException)):
+            raise UsageError(
+                f"{option}= takes an exception class or a tuple of them, not {given!r:.60}"
+            )
+    return given
 
 
 def backoff_s(failures: int, first_s: float, max_s: float, jitter: float = 0.0) -> float:

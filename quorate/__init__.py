@@ -152,6 +152,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.run import Run
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.runs.schedules import Schedule
+    from quorate.hosts.agents.runs.step_progress import save_progress, saved_progress
     from quorate.hosts.agents.runs.steps import continue_as_new, emit, patched, receive, sleep, step
     from quorate.hosts.agents.runs.watch import Progress
     from quorate.hosts.backup.info import BackupInfo, Recovery
@@ -299,6 +300,7 @@ _HOMES = {
     "quorate.core.group.mirror": ("Followed",),
     "quorate.hosts.settings.keywords": ("HostSettings",),
     "quorate.hosts.agents.runs.runs": ("Runs",),
+    "quorate.hosts.agents.runs.step_progress": ("save_progress", "saved_progress"),
     "quorate.hosts.agents.runs.steps": (
         *("continue_as_new", "emit", "patched"),
         *("receive", "sleep", "step"),
@@ -469,6 +471,8 @@ __all__ = [
     "restore",
     "revision",
     "run",
+    "save_progress",
+    "saved_progress",
     "semantic_merge",
     "shared",
     "sleep",

@@ -10,6 +10,8 @@ cancelled when the lease is lost.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from types import TracebackType
 
@@ -35,6 +37,8 @@ BACKOFF_MAX_S = 2.0
 """The longest wait before a claim tries again to join a full queue."""
 WITHDRAW_WAIT_S = 0.25
 """How long it waits to leave the queue. After that, the outcome of its call is unknown."""
+on_claim = ContextVar[Callable[[str], None] | None]("quorate_on_claim", default=None)
+"""Is told of each claim that is attempted in its context, such as "lock 'database'"."""
 
 
 @dataclass(slots=True)
@@ -179,6 +183,8 @@ class Claim:
             raise RuntimeError(
                 f"this {self.kind} object is in use; create a new one for each holder"
             )
+        if (observer := on_claim.get()) is not None:
+            observer(f"{self.kind} {self.name!r}")
         chance = self._group.rng.randbytes(locks.CHANCE_BYTES)
         self._owner = locks.owner_of(chance, self._slots, self._group.clock.wall(), self._holder)
         self._taking = True

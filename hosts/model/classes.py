@@ -18,7 +18,7 @@ from quorate.core.errors import UnknownClass, UsageError
 from quorate.core.retry import Retry
 from quorate.hosts.model.blocking import BLOCKING, PoolOptions
 from quorate.hosts.model.crashes import CRASHES_MIN
-from quorate.hosts.model.durable import DURABLE, KEY_LIMIT, as_start, manner_of
+from quorate.hosts.model.durable import DURABLE, RunPolicy, as_start, manner_of
 from quorate.hosts.model.former_names import (
     KIND_BYTES_MAX,
     former_kinds_of,
@@ -87,9 +87,9 @@ class Method:
         return (self.name, *self.former_names)
 
     @property
-    def key_limit(self) -> int:
-        """The limit of runs per key that a durable method declares, or 0."""
-        return getattr(self.durable, KEY_LIMIT, 0)
+    def policy(self) -> RunPolicy:
+        """What a durable method declares about its runs."""
+        return getattr(self.durable, DURABLE, RunPolicy())
 
     @property
     def answers_once(self) -> bool:

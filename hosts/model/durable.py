@@ -9,18 +9,19 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
-from functools import wraps
+from functools import partial, wraps
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar, cast, overload
 
 from quorate.core.errors import RunStarted, UsageError
+from quorate.core.retry import ErrorClasses, check_classes
 from quorate.core.typed import Reader
 from quorate.hosts.model.names import check_durable
 from quorate.hosts.model.turn import Turn, current_turn
 
 F = TypeVar("F", bound=Callable[..., Any])
 DURABLE: Final = "__quorate_durable__"
-KEY_LIMIT: Final = "__quorate_key_limit__"
+"""The attribute of a durable method that holds its `RunPolicy`."""
 KEY_LIMIT_MAX_RUNS: Final = 1_000_000
 request_id: ContextVar[str] = ContextVar("quorate_request_id", default="")
 """The ID of the current call, step or job, for use as an idempotency key with external services.
@@ -28,6 +29,7 @@ request_id: ContextVar[str] = ContextVar("quorate_request_id", default="")
 It is the same in every attempt, and empty for a call without a request ID.
 """
 MANNER: Final = "__quorate_manner__"
+PROXY_METHOD: Final = "__quorate_proxy_method__"
 PROBE: Final = "*probe"
 """With this option, a call of a durable method only reports its run ID, after this prefix."""
 PLAIN_ID_BYTES_MAX: Final = 160
@@ -50,6 +52,14 @@ class TakenBack(str):
         return f"TakenBack({self.pieces})"
 
 
+class RunPolicy(NamedTuple):
+    """The arguments of `@durable`."""
+
+    key_limit: int = 0
+    exclusive: bool = False
+    fails_on: ErrorClasses = Exception
+
+
 class DurableOptions(NamedTuple):
     """A decorator with which quorate's own classes configure a durable method."""
 
@@ -67,6 +77,11 @@ class DurableOptions(NamedTuple):
 
 def manner_of(method: object) -> DurableOptions:
     return getattr(method, MANNER, None) or DurableOptions()
+
+
+def is_proxy_method(function: object) -> bool:
+    """Return whether a function does nothing but call an agent's method that may be durable."""
+    return hasattr(function.func if isinstance(function, partial) else function, PROXY_METHOD)
 
 
 def fitting_id(text: str) -> str:
@@ -115,25 +130,40 @@ def check_key_limit(key_limit: object) -> int:
 @overload
 def durable(method: F) -> F: ...
 @overload
-def durable(*, key_limit: int | None = None) -> Callable[[F], F]: ...
-def durable(method: F | None = None, *, key_limit: int | None = None) -> F | Callable[[F], F]:
+def durable(
+    *, key_limit: int | None = None, exclusive: bool = False, fails_on: ErrorClasses = Exception
+) -> Callable[[F], F]: ...
+def durable(
+    method: F | None = None,
+    *,
+    key_limit: int | None = None,
+    exclusive: bool = False,
+    fails_on: ErrorClasses = Exception,
+) -> F | Callable[[F], F]:
     """Make a method a durable workflow that consists of steps (see `quorate.step`).
 
     Each call starts a run, which survives host failures. A completed step never runs again. The
-    agent handles other messages between steps.
+    agent handles other messages, and the steps of other runs, between its steps.
 
     Args:
         method: An `async def` method of an agent.
         key_limit: The default for `runs.start(call, key=...)`: how many runs with the same key
             execute at once. Runs that are started without a key are not limited.
+        exclusive: If True, the runs of all exclusive methods of one agent execute one at a time,
+            in the order of their starts.
+        fails_on: The exception classes with which the body's own code may fail its run. Any other
+            exception of that code suspends the run until the code is fixed. The errors of steps,
+            children and timeouts always fail the run. By default, every exception does.
 
     Returns:
         The same method. Without `method`, a decorator.
 
     Raises:
-        UsageError: The method is not async or is a generator, or `key_limit` is invalid.
+        UsageError: The method is not async or is a generator, or an option is invalid.
     """
-    limit = check_key_limit(key_limit)
+    policy = RunPolicy(check_key_limit(key_limit), exclusive, check_classes("fails_on", fails_on))
+    if exclusive and key_limit:
+        raise UsageError("the runs of an exclusive method have no key: remove key_limit=")
 
     def mark(method: F) -> F:
         if not inspect.iscoroutinefunction(method):
@@ -141,8 +171,7 @@ def durable(method: F | None = None, *, key_limit: int | None = None) -> F | Cal
                 f"{getattr(method, '__qualname__', method)}: a durable method must be `async def`, "
                 "and must not be a generator"
             )
-        setattr(method, DURABLE, True)
-        setattr(method, KEY_LIMIT, limit)
+        setattr(method, DURABLE, policy)
         return method
 
     return mark if method is None else mark(method)

@@ -17,7 +17,8 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 
 from quorate.core import codec
-from quorate.core.errors import NoQuorum, QuorateError, UsageError
+from quorate.core.background_calls import until_answered
+from quorate.core.errors import NoQuorum, QuorateError, Refused, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
@@ -61,26 +62,41 @@ async def put_in_run(
     options: PutOptions,
     change: WriteKeywords,
     put: Callable[[WriteKeywords], Awaitable[object]],
-) -> str:
+) -> tuple[str, bool] | None:
     """Call `put` once for all executions of the running body or step.
 
     Returns:
-        The request ID of the put, or "" if nothing was done because the caller is not in a run.
+        The request ID of the put, and whether it was made before the run's last `retry()`. None if
+        nothing was done because the caller is not in a run.
     """
     scope, asked_id = current_scope(), change.get("request_id")
     if scope is None or not scope.records("put"):
-        return ""
+        return None
     content = content_of(f"queue {queue!r}", [options.key, asked_id], *values)
-    return await scope.put(scope.name("put", content), content, change, put)
+    name = scope.name("put", content)
+    id_ = await scope.put(name, content, change, put)
+    return id_, scope.children is not None and scope.children.precedes_retry(name)
 
 
 class RunJob(Job[T]):
-    """A job that a run has put once. A body that awaits it records the result."""
+    """A job that a run has put once. A body that awaits it records the result.
+
+    If the job has failed before the run's last `retry()`, awaiting it retries it once.
+    """
+
+    def __init__(self, home: QueueRef, shown: View, precedes_retry: bool) -> None:
+        super().__init__(home, shown)
+        self._precedes_retry = precedes_retry
 
     def __await__(self) -> Generator[Any, None, Any]:
-        if not isinstance(scope := current_scope(), BodyScope):
-            return super().__await__()
-        return scope.job_result(self.id, lambda: self).__await__()
+        if isinstance(scope := current_scope(), BodyScope):
+            return (yield from scope.job_result(self.id, lambda: self).__await__())
+        if scope is not None and self._precedes_retry:
+            run = scope.children.journal.run
+            retry = partial(self.retry, request_id=f"run {run.at_ms} retry {run.retries}")
+            with suppress(Refused):  # it has not failed
+                yield from until_answered(retry).__await__()
+        return (yield from super().__await__())
 
 
 class JobOutbox(LeaderTask):

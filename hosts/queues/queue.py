@@ -185,8 +185,8 @@ class Queue(Generic[V]):
         if (turn := committing_turn(delivery)) is not None:
             return (await self._put_with(turn, [data], options, change))[0]
         put = partial(self._put, data, options)
-        if delivery and (id_ := await put_in_run(self.name, [data], options, change, put)):
-            return RunJob(self._ref, {"id": id_, "data": data, "key": key})
+        if delivery and (sent := await put_in_run(self.name, [data], options, change, put)):
+            return RunJob(self._ref, {"id": sent[0], "data": data, "key": key}, sent[1])
         return await put(change)
 
     async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[V]:
@@ -265,9 +265,10 @@ class Queue(Generic[V]):
         if (turn := committing_turn(delivery)) is not None:
             return await self._put_with(turn, data, options, change)
         put = partial(self._put_many, data, options)
-        if delivery and (id_ := await put_in_run(self.name, data, options, change, put)):
+        if delivery and (sent := await put_in_run(self.name, data, options, change, put)):
+            id_, is_earlier = sent
             return [
-                RunJob(self._ref, {"id": f"{id_}:{at}", "data": encoded, "key": key})
+                RunJob(self._ref, {"id": f"{id_}:{at}", "data": encoded, "key": key}, is_earlier)
                 for at, encoded in enumerate(data)
             ]
         return await put(change)

@@ -13,7 +13,7 @@ from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
-from quorate.hosts.model.durable import manner_of
+from quorate.hosts.model.durable import PROXY_METHOD, manner_of
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
@@ -187,6 +187,7 @@ class AgentProxy(_Names):
             cls = None if self._cls is None else self._cls._replace(starts=None)
             return AgentProxy(calls, await either(*args, **kwargs), None, cls)
 
+        vars(either)[PROXY_METHOD] = True
         known = self._declared(method)
         is_typed = self._cls is not None and method in self._cls.methods
         if is_typed and known and known.signature:  # for `quorate.step(name, method)`

@@ -19,16 +19,18 @@ from quorate.core.background_calls import until_answered
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
+from quorate.hosts.agents.runs.concurrency_keys import agent_key
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
 from quorate.hosts.agents.runs.step_gate import step_owner
 from quorate.hosts.agents.runs.steps import StepCall, current_run
-from quorate.hosts.model.durable import fitting_id
+from quorate.hosts.model.durable import fitting_id, is_proxy_method
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.group.idempotency import WriteKeywords
+    from quorate.hosts.agents.activation.crashes import Guard
     from quorate.hosts.agents.runs.output import StepOutput
     from quorate.hosts.agents.runs.replay.history import History
     from quorate.hosts.agents.runs.replay.sequencer import Sequencer
@@ -44,6 +46,8 @@ class RunningStep(WaitingStep, Protocol):
     call: StepCall
     failures: int
     delayed_by: str
+    awaits_child: bool
+    guard: Guard | None
     scope: StepScope | None
 
 
@@ -137,6 +141,8 @@ class StepScope:
         activation = self.children.activation
         activation.host.services.runs.gate.leave(activation.name, cast(Any, self._job))
         step_owner.set(None)
+        if self._job.guard is not None:  # from here on, it cannot be what crashes the host
+            self._job.guard.finish()
 
     def records(self, label: str) -> bool:
         """Return whether the next call with this label is recorded. Ask once for each call."""
@@ -181,19 +187,32 @@ class StepScope:
 
     async def call(self, name: str, child: Child) -> Any:
         """Start a child, and return its plain result."""
-        self._check_turn(child)
+        self._check_deadlock(child)
+        if is_proxy_method(self._job.call.fn):
+            self._job.awaits_child = True
+            self.release_host()
         return await self.result(await self.start(name, child, awaited=True))
 
     async def result(self, id_: str) -> Any:
         """Return the plain result of a child in `started`."""
         name, child = self.started[id_]
-        self._check_turn(child)
+        self._check_deadlock(child)
         await self.children.retry_independent(name, self._job.failures)
         job = self._job if self._job.call.is_internal else None
         return await self.children.result(name, child.timeout_s, job)
 
-    def _check_turn(self, child: Child) -> None:
-        if current_turn.get() is not None and child.agent == self.children.activation.name:
+    def _check_deadlock(self, child: Child) -> None:
+        activation = self.children.activation
+        if child.agent != activation.name:
+            return
+        method, run = activation.cls.methods.get(child.method), self.children.journal.run
+        if method and method.policy.exclusive and run.key == agent_key(child.agent):
+            raise UsageError(
+                f"the exclusive method {run.method!r} of agent {child.agent!r} cannot await "
+                f"{child.method!r}, which would wait for it to end: put the steps that they share "
+                "into a plain async function"
+            )
+        if current_turn.get() is not None:
             raise UsageError(
                 f"step {self._job.name!r} is a method of agent {child.agent!r}, so it holds the "
                 f"turn that the child run {child.method!r} needs: await the child in the "

@@ -125,6 +125,11 @@ class Children:
         """Return the stored link with this name."""
         return child_links.link_of(self.journal.reload_step(LINK + name))
 
+    def precedes_retry(self, name: str) -> bool:
+        """Return whether the call with this name was made before the run's last `retry()`."""
+        retries = self.journal.run.retries
+        return bool(retries and (link := self.link(name)) and link.retries < retries)
+
     async def keep_link(self, name: str, link: Link) -> None:
         """Store the link of a job or a message. Raises `Fenced`."""
         await self.journal.keep_step(LINK + name, link._replace(path=self.paths.get(name)).row())

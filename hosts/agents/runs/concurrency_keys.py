@@ -16,12 +16,14 @@ from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
+from quorate.hosts.agents.runs.replay.tasks import digest
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, read_run, waking
 from quorate.hosts.model.durable import check_key_limit
 from quorate.hosts.user_code.value_validation import check_id
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
+    from quorate.hosts.model.classes import Method
 
 PLACES: Final = "quorate.runs.places"
 """`id` -> [key, its row in `QUEUED`, or "" for a slot]."""
@@ -50,6 +52,18 @@ def check_key(key: object, key_limit: object) -> tuple[str, int]:
     if key is None and key_limit is not None:
         raise UsageError("key_limit= limits the runs with the same key, so it needs key=")
     return "" if key is None else check_id(key, "key=", KEY_BYTES_MAX), check_key_limit(key_limit)
+
+
+def agent_key(agent: str) -> str:
+    """Return the key that the runs of an agent's exclusive methods share."""
+    key = f"agent:{agent}"
+    return key if len(key.encode()) <= KEY_BYTES_MAX else f"agent:{digest(agent):015x}"
+
+
+def check_not_exclusive(method: Method | None, option: str) -> None:
+    """Raise `UsageError` if the method needs its runs' key, which `option` would replace."""
+    if method is not None and method.policy.exclusive:
+        raise UsageError(f"{method.name!r} is exclusive, so it does not take {option}: remove it")
 
 
 def place_of(machine: Machine, id_: str) -> KeyClaim | None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
 
 POSITIONS: Final = "runs.positions"
+WARNINGS_MAX: Final = 100
 ASK_MAX_S: Final = 1.0
 REPORT_VALID_S: Final = 5.0
 """How long a handle shows the position that a host has reported."""
@@ -116,6 +118,7 @@ def describe(
 def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
     if run.status not in rows.OVER and group.machine.agent(run.agent) is None:
         return f"agent {run.agent!r} does not exist"
-    row = group.machine.kv_get(rows.step_key(id_, rows.WARNING), rows.STEPS)
-    step = None if row is None else rows.read_step(row.value)
-    return None if step is None else codec.decode_value(step.value)
+    records = group.machine.kv_rows(rows.step_key(id_, rows.WARNING), rows.STEPS)
+    steps = filter(None, (rows.read_step(record.value) for record in records))
+    texts = [codec.decode_value(step.value) for step in islice(steps, WARNINGS_MAX)]
+    return "; ".join(texts) or None

@@ -149,13 +149,19 @@ class RunExecution:
         elif run.cancelled:
             await self._fail(body, self._failed(body, outcome, self._cancellation(outcome)))
         elif outcome.mismatch and not (outcome.error is not None and self._is_new(run)):
-            await self._suspend(outcome.mismatch[:REASON_CHARS_MAX])
+            await self._suspend(outcome.mismatch[:REASON_CHARS_MAX], outcome.bug)
         elif outcome.arguments is None and await self._takes_late_message(body):
             self.has_continued = True
         elif outcome.error is not None:
             self._error = outcome.error
             await self._fail(body, self._failed(body, outcome, self._why(outcome.error)))
-        elif outcome.arguments is not None:
+        else:
+            await self._work.doubts.report_unfinished(body.undos)
+            await self._succeed(outcome)
+
+    async def _succeed(self, outcome: Outcome) -> None:
+        journal = self.journal
+        if outcome.arguments is not None:
             await journal.keep_step(CONTINUE, journal.plain_row(outcome.arguments))
             await self._continue()
         elif outcome.answer is not None and len(outcome.answer) > VALUE_BYTES_MAX:
@@ -228,6 +234,8 @@ class RunExecution:
             self._known_patches,
         )
         executor.sequencer = body.sequencer
+        if self._work.suspect:
+            self._work.doubts.interrupted = body.resumed
         if live is not None:
             body.calls.children = self._work.children
             self._work.children.moved_to = body.calls.moved_to
@@ -245,8 +253,9 @@ class RunExecution:
             raise outcome.error
         self._watch_replay(body)
         await executor.finish(undoes=outcome.answer is None or journal.run.cancelled)
-        if not outcome.mismatch and (warning := body.sequencer.marks.get(WARNING)):
-            await executor.write_mark(WARNING, warning)  # no new work has followed it
+        for name, mark in list(body.sequencer.marks.items()):
+            if mark and name.startswith(WARNING) and not outcome.mismatch:
+                await executor.write_mark(name, mark)  # no new work has followed it
         await self._work.pieces.close()
         await self._work.children.wait_kept()
         if self._events is not None:
@@ -295,6 +304,7 @@ class RunExecution:
             if journal.run.error is None:
                 await self._keep(run)
             await self._work.children.cancel_all()
+        await self._work.doubts.report_unfinished(undos)
         failure = await undo_steps(self.activation, journal, self._work, undos, failure)
         await self._end(
             "cancelled" if _was_cancelled(run) else "failed", error=failure, causes=run.causes
@@ -333,7 +343,7 @@ class RunExecution:
         await start_next_generation(self._context.group.machine, self.journal)
         self.has_continued = True
 
-    async def _suspend(self, reason: str) -> None:
+    async def _suspend(self, reason: str, bug: BaseException | None) -> None:
         """Record the reason if it is new, or if somebody waits for it to be confirmed."""
         journal, run = self.journal, self.journal.run
         if run.status in OVER or (reason == run.suspended and not journal.was_woken()):
@@ -342,6 +352,8 @@ class RunExecution:
         marked = run._replace(suspended=reason, was_suspended=True, changed_ms=changed_ms)
         if await journal.replace_run(marked) and reason != run.suspended:
             self._context.on_problem(suspension_text(self.id, marked))
+            if bug is not None:  # only this log has tracebacks
+                self._context.group.failures.write("runs", f"run {self.id!r} is suspended", bug)
 
     # --- from outside -----------------------------------------------------------------------------
 
@@ -391,7 +403,9 @@ class RunExecution:
         idle_s *= max(1.0, self._replayed_rows / CHEAP_REPLAY_ROWS)
         if self._body is None or self._now() - self._body.sequencer.moved_at < idle_s:
             return None
-        return None if self._work.unstored_results else self.waits_until_ms()
+        # Unloading would lose these results, or release the lock.
+        needs_memory = self._work.unstored_results or self._body.has_claim
+        return None if needs_memory else self.waits_until_ms()
 
     def _stop(self) -> None:
         if self._executor is not None:

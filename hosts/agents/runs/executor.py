@@ -127,9 +127,9 @@ class LiveExecutor:
         self._was_suspended = self._is_preparing = False
 
     async def write_mark(self, name: str, value: bytes) -> None:
-        """Write one of `Sequencer.marks`, and log it if it is the run's warning."""
+        """Write one of `Sequencer.marks`, and log it if it is a warning."""
         await self._journal.keep_step(name, self._journal.plain_row(value))
-        if name == WARNING:
+        if name.startswith(WARNING):
             warning = f"run {self._journal.id!r}: {codec.decode_value(value)}"
             self._activation.host.context.on_problem(warning)
 
@@ -346,7 +346,8 @@ class LiveExecutor:
             if messages := self._waits.mailbox.of(request.of):
                 key, value = messages.popleft()
             elif self._waits.is_over(wait):
-                late = f"no {request.of!r} was sent within {request.seconds:g} s"
+                seconds = (request.recorded and request.recorded.seconds) or request.seconds
+                late = f"no {request.of!r} was sent within {seconds:g} s"
                 value, error = b"", error_parts(Timeout(f"run {self._journal.id!r}: {late}"))
             else:  # an earlier receive took the message
                 slot.state = _State.DROPPED
@@ -422,7 +423,8 @@ class LiveExecutor:
         self._waits.stop()
         for job in list(self._jobs):
             job.interrupt(keep_result=undoes)
-        until = self._loop.time() + STOP_WITHIN_S
+        timeouts = (job.call.timeout_s or 0 for job in self._jobs if job.call.finishes)
+        until = self._loop.time() + max([STOP_WITHIN_S, *timeouts])
         while (tasks := self.tasks()) and (left_s := until - self._loop.time()) > 0:
             if (await asyncio.wait(tasks, timeout=left_s))[1]:
                 break  # otherwise a step may have moved to a new task
@@ -432,7 +434,10 @@ class LiveExecutor:
                 job.abandoned = True
                 self._work.release(job)
                 task.cancel()
-        given_up = {task for job, task in self._jobs.items() if job.abandoned}
+        given_up = {task: job for job, task in self._jobs.items() if job.abandoned}
+        for job in given_up.values():
+            job.doubt = job.doubt or "did not finish in time"
+            await self._work.doubts.report(job)
         while left := [task for task in (*self.tasks(), *self._writes) if task not in given_up]:
             await asyncio.wait(left)
         if self._error is not None:

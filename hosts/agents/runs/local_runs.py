@@ -39,6 +39,7 @@ from quorate.hosts.agents.runs.rows import (
     STEPS,
     RunRow,
     agent_and_id,
+    kind_of,
     open_key,
     opening,
     read_run,
@@ -85,6 +86,14 @@ LATER_MS: Final = 3_600_000
 AGAIN_S: Final = 1.0
 SUSPENDED_MAX_S: Final = 60.0
 """The longest backoff between two attempts to replay a suspended run."""
+UNUSED_LIMIT: Final = (
+    "declares key_limit=, which does not limit the runs that are started without key=. To execute "
+    "one run of each agent at a time, declare @quorate.durable(exclusive=True) instead"
+)
+OTHER_KEY: Final = (
+    "is exclusive, but a run with key= or of a schedule with overlap=False does not wait for the "
+    "agent's other runs. Start its runs without these options"
+)
 
 
 class LocalRuns(Deliveries):
@@ -100,13 +109,14 @@ class LocalRuns(Deliveries):
         method_of: Callable[[str, str], Method | None],
     ) -> None:
         super().__init__(context, this_host)
-        self._method_of = method_of
+        self.method_of = method_of
         self.gate = StepGate[RunningStep, StepRunner](context.group, context.departure)
         self._bindings = bindings
         self._live: dict[str, RunExecution] = {}
         self._of: dict[Activation, dict[str, RunExecution]] = {}
         self._patches: dict[tuple[type, str], set[str]] = {}
         """The names that each durable method has passed to `patched` on this host."""
+        self._warned: set[str] = set()
         self._resting = NO_TIMER
         self._starting = asyncio.Event()
         self._ties = count()
@@ -168,6 +178,7 @@ class LocalRuns(Deliveries):
                 writes.append(commands.put(f"{id_}*", body, ns=RUN_ARGUMENTS))
                 run = run._replace(body=ARGUMENTS_MARK + f"{id_}*".encode())
         if key:
+            concurrency_keys.check_not_exclusive(self.method_of(name, method), "key=")
             run = run._replace(
                 key=key, key_limit_runs=key_limit_runs or self._declared_limit(name, method)
             )
@@ -194,8 +205,8 @@ class LocalRuns(Deliveries):
 
     def _announce_code(self, id_: str, run: RunRow) -> list[commands.Command]:
         """Return the write of `~begun`, if the agent has a host that can begin the run at once."""
-        agent, method = self._group.machine.agent(run.agent), self._method_of(run.agent, run.method)
-        if agent is None or not agent.lease or method is None:
+        agent, method = self._group.machine.agent(run.agent), self.method_of(run.agent, run.method)
+        if agent is None or not agent.lease or method is None or method.policy.exclusive:
             return []
         row = first_row(method.durable, agent.epoch, run.at_ms)
         return [commands.put(step_key(id_, BEGUN), stamped(row.encode()), ns=STEPS)]
@@ -207,7 +218,7 @@ class LocalRuns(Deliveries):
 
     def check_same(self, id_: str, present: RunRow, name: str, method: str) -> None:
         """Raise `Refused` unless the run with this ID is one of this agent and method."""
-        known = self._method_of(name, method)
+        known = self.method_of(name, method)
         if present.agent != name or present.method not in (known.names if known else (method,)):
             raise Refused(
                 f"the run ID {id_!r} already belongs to {present.agent!r}, {present.method}: "
@@ -215,14 +226,14 @@ class LocalRuns(Deliveries):
             )
 
     def _declared_limit(self, name: str, method: str) -> int:
-        known = self._method_of(name, method)
-        if known is None or not known.key_limit:
+        known = self.method_of(name, method)
+        if known is None or not known.policy.key_limit:
             why = "this host does not know the class" if known is None else "none is declared"
             raise UsageError(
                 f"key= needs a limit for {method!r} of agent {name!r}, and {why}: pass key_limit=, "
                 "or declare it with @quorate.durable(key_limit=...)"
             )
-        return known.key_limit
+        return known.policy.key_limit
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -274,7 +285,7 @@ class LocalRuns(Deliveries):
             (job, runner)
             for name in agents
             for job, runner in self.gate.running.get(name, {}).items()
-            if job.wanted and job.attempt_ms
+            if (job.wanted or job.may_finish) and job.attempt_ms
         ]
         if not steps:
             return
@@ -320,7 +331,7 @@ class LocalRuns(Deliveries):
             raise UsageError("a run must begin in a turn")
         activation = activation_of(turn)
         journal = Journal(self._bindings, activation, id_)
-        run = journal.run
+        run = self._with_declared_key(activation, journal)
         if run.status in OVER:
             await self._close(delivery.name, id_)
         elif run.key and id_ not in self._live and self._needs_slot(journal, run):
@@ -332,6 +343,28 @@ class LocalRuns(Deliveries):
             )
             self._of.setdefault(activation, {})[id_] = self._live[id_]
             self._plan_rest()
+
+    def _with_declared_key(self, activation: Activation, journal: Journal) -> RunRow:
+        """Return a run's row, with its agent's key if it is about to begin an exclusive method.
+
+        The agent's host decides this, because the caller may not know the class.
+        """
+        run = journal.run
+        method = activation.cls.methods.get(run.method)
+        if method is None or not (method.policy.exclusive or method.policy.key_limit):
+            return run
+        what, key = f"{activation.cls.kind}.{method.name}", concurrency_keys.agent_key(run.agent)
+        warning = ""
+        if not method.policy.exclusive:
+            warning = "" if run.key else UNUSED_LIMIT
+        elif run.key not in ("", key):
+            warning = OTHER_KEY
+        elif not (run.generation or any(map(kind_of, journal.steps))):
+            run = run._replace(key=key, key_limit_runs=1)
+        if warning and what not in self._warned:
+            self._warned.add(what)
+            self._context.on_problem(f"{what} {warning}")
+        return run
 
     def _needs_slot(self, journal: Journal, run: RunRow) -> bool:
         """Whether a run with a key must not execute yet. Undoing its steps needs no slot."""
@@ -352,7 +385,7 @@ class LocalRuns(Deliveries):
             writes = [commands.put(id_, stamped(ended.encode()), ns=RUNS), waking(id_, run)]
         else:
             writes = [] if place else concurrency_keys.joining(machine, id_, run, next(self._ties))
-            writes.append(waking(id_, run, concurrency_keys.QUEUED_MS))
+            writes += opening(id_, run, concurrency_keys.QUEUED_MS)
         same = commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)
         command = commands.txn([same, concurrency_keys.same_place(id_, place)], writes)
         await self._group.propose(command, 2000 + len(record.value), CALL_S)

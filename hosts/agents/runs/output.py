@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterator
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
@@ -256,7 +256,7 @@ class EventChannel(RunOutput):
 class StepOutput:
     """The items that one attempt of one step emits."""
 
-    __slots__ = ("_before", "_pieces", "_same", "_step", "over", "spoke")
+    __slots__ = ("_before", "_pieces", "_same", "_step", "count", "over", "spoke")
 
     def __init__(self, pieces: RunOutput, step: str) -> None:
         self._pieces = pieces
@@ -264,6 +264,8 @@ class StepOutput:
         self._before = pieces.of(self._step)
         self._same = 0
         """The number of items from earlier attempts that this attempt has repeated."""
+        self.count = 0
+        """The number of the step's items up to the point that this attempt has reached."""
         self.spoke = bool(self._before)
         self.over = False
 
@@ -274,10 +276,20 @@ class StepOutput:
         piece = encoded(value, f"an item emitted by step {self._step!r}", VALUE_BYTES_MAX)
         self.spoke = True
         if self._same < len(self._before) and self._before[self._same] == piece:
-            self._same += 1
+            self.count = self._same = self._same + 1
             return
         self._drop_unrepeated()
+        self.count += 1
         await self._pieces.add(self._step, piece)
+
+    def skip_to(self, count: int) -> None:
+        """Keep this many items of earlier attempts, because this attempt continues after them."""
+        self._same = max(self._same, min(count, len(self._before)))
+        self.count = max(self.count, self._same)
+
+    def wait_kept(self) -> Awaitable[None]:
+        """See `RunOutput.wait_kept`."""
+        return self._pieces.wait_kept()
 
     def _drop_unrepeated(self) -> None:
         if self._same < len(self._before):

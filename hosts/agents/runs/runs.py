@@ -24,7 +24,7 @@ from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wa
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, split_type_info
 from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.call_scopes import current_scope
-from quorate.hosts.agents.runs.concurrency_keys import check_key
+from quorate.hosts.agents.runs.concurrency_keys import check_key, check_not_exclusive
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
@@ -260,6 +260,8 @@ class Runs(PublicApi):
         body = encode_call(taken.args, taken.kwargs, taken.method)
         check_size(body, f"the call of schedule {name!r}", BODY_BYTES_MAX)
         row = ScheduleRow(taken.agent, taken.method, body, every, tz, bool(overlap))
+        if not overlap:
+            check_not_exclusive(self._here.method_of(taken.agent, taken.method), "overlap=False")
         self._schedules.planned(row)  # refuse a wrong `every` or `tz` at once
 
         async def attempt(left_s: float) -> None:

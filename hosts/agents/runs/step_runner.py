@@ -18,16 +18,25 @@ from quorate.core.background_calls import begin_background, end_background
 from quorate.core.errors import Cancelled, Fenced, QuorateError, StorageFull, Timeout, Unavailable
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.commands import LARGE_VERSION
-from quorate.core.retry_policy import after_failure
-from quorate.core.tasks import resolve
+from quorate.core.retry_policy import after_failure, retry_after_s
+from quorate.core.tasks import resolve, shield
 from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.description import Position
+from quorate.hosts.agents.runs.doubtful_steps import INTERRUPTED, DoubtfulSteps
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
 from quorate.hosts.agents.runs.result_metadata import note_of
-from quorate.hosts.agents.runs.rows import NOT_RECORDED, OWN, STEPS, UNDO, StepRow, step_key
+from quorate.hosts.agents.runs.rows import (
+    NOT_RECORDED,
+    OWN,
+    PROGRESS,
+    STEPS,
+    UNDO,
+    StepRow,
+    step_key,
+)
 from quorate.hosts.agents.runs.step_gate import StepGate, step_owner
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
@@ -79,6 +88,10 @@ class RunningStep:
     """The last error of a call that the present attempt repeats."""
     result: Any = None
     """What its function has returned."""
+    doubt = ""
+    """What happened to an attempt whose effect is unknown, such as "timed out"."""
+    awaits_child = False
+    """Whether its function is a durable method, so that its only effect is a child run."""
 
     def __init__(
         self,
@@ -95,7 +108,8 @@ class RunningStep:
         """The run has ended without it, so not even a result is recorded."""
         self.stop: Callable[[], object] | None = None
         """Interrupts it, as long as that is possible."""
-        self.in_thread = False
+        self.may_finish = False
+        """Whether an attempt is in progress that a cancellation need not stop."""
         self.has_returned = False
         """Its function has had its effect, even if the result turns out not to be recordable."""
         self.guard: Guard | None = None
@@ -130,8 +144,9 @@ class RunningStep:
             keep_result: Let a function with an `undo` finish in its thread, which nothing can stop.
         """
         self.wanted = False
-        if self.stop is not None and not (keep_result and self.in_thread):
+        if self.stop is not None and not (self.may_finish and (keep_result or self.call.finishes)):
             stop, self.stop = self.stop, None
+            self.doubt = "was cancelled" if self.attempt_ms else self.doubt
             stop()
 
 
@@ -145,6 +160,7 @@ class StepRunner:
         self._now = self._context.group.clock.monotonic
         self.pieces = RunOutput(self._context.group.machine, journal)
         self.children = Children(activation, journal)
+        self.doubts = DoubtfulSteps(self._context.group, journal)
         self._watched = activation.host.crashes.watched
         self._gate: StepGate[RunningStep, StepRunner] = activation.host.services.runs.gate
         self.has_timeout: Callable[[], bool] = lambda: False
@@ -230,7 +246,8 @@ class StepRunner:
         assert task is not None
         job.failures, resume_at = self._earlier_failures(job)
         if (earlier := self._journal.failed_rows.pop(job.name, None)) is not None:
-            job.began_ms, job.failed = earlier.began_ms, earlier.failed
+            job.began_ms, job.failed, job.doubt = earlier.began_ms, earlier.failed, earlier.note
+        job.doubt = job.doubt or self.doubts.inherited(job.name)
         while job.wanted or first is not None:
             try:
                 if resume_at:
@@ -242,7 +259,9 @@ class StepRunner:
                     await _stoppable(job, task.cancel, job.guard.admit())
                     await _stoppable(job, task.cancel, job.guard.start())
                 if self._is_own(job):
-                    return await self._in_turn(job)
+                    if (row := await self._in_turn(job)) is not None:
+                        return row
+                    break
                 outcome, first = first, None
                 value = _value_of(outcome) if outcome else await call_in_task(self.attempt, job)
                 failure = None
@@ -250,8 +269,11 @@ class StepRunner:
                 raise
             except BaseException as error:
                 self._check_here()
+                if job.attempt_ms and _is_timeout(error):
+                    job.doubt = "timed out"
                 if not job.wanted and not job.has_returned:
-                    await self._report_cancelled(job)
+                    if job.call.undo and job.attempt_ms and job.doubt and not job.abandoned:
+                        await self.keep_interruption(job, "its step was cancelled")
                     break
                 if task.cancelling():  # reliable, because no user code runs in this task
                     raise asyncio.CancelledError from error
@@ -275,17 +297,12 @@ class StepRunner:
                 self._on_failed(job, error)
             if job.abandoned:
                 break
+            if not value:
+                await self.doubts.report(job)
             return await self.keep(job, job.make_row(value, failure))
+        if not job.abandoned:
+            await self.doubts.report(job)
         return None
-
-    async def _report_cancelled(self, job: RunningStep) -> None:
-        """Report a cancelled attempt whose effect, if it had one, no undo will take back."""
-        if job.call.undo and job.attempt_ms and not (job.abandoned or self._is_own(job)):
-            self._context.on_problem(
-                f"{self.describe(job)} was cancelled while it ran, so it is not undone: check "
-                f"whether request {self._journal.request_id(job.name)!r} had an effect"
-            )
-            await self.keep_interruption(job, "its step was cancelled")
 
     def _on_failed(self, job: RunningStep, error: BaseException) -> None:
         if job.has_returned and job.call.undo is not None:
@@ -301,6 +318,7 @@ class StepRunner:
     async def keep_interruption(self, job: RunningStep, why: str) -> None:
         """Record an interrupted attempt for the timeline. It does not count. Raises `Fenced`."""
         error = Cancelled(f"the attempt was interrupted, because {why}")
+        job.doubt = job.doubt or INTERRUPTED
         await self._keep_attempt(job, job.attempt_number, error, job.attempt_ms, 0.0)
 
     async def _keep_attempt(
@@ -313,7 +331,9 @@ class StepRunner:
         attempt = [number, began_ms or now_ms, now_ms, why]
         job.failed = [*(job.failed or ()), attempt][-KEPT_ATTEMPTS_MAX:]
         trace = shortened_trace(more.get("traceback", ""), STEP_TRACEBACK_CHARS_MAX)
-        row = StepRow(0, 0, 0, "", traceback=trace, began_ms=job.began_ms, failed=job.failed)
+        row = StepRow(
+            0, 0, 0, "", traceback=trace, began_ms=job.began_ms, failed=job.failed, note=job.doubt
+        )
         await self._journal.keep_failures(job.name, job.failures, wait_s, row)
 
     def _earlier_failures(self, job: RunningStep) -> tuple[int, float]:
@@ -336,7 +356,7 @@ class StepRunner:
 
     async def _call(self, job: RunningStep, stop: Callable[[], object] | None) -> bytes:
         """Make one attempt and return its encoded result. A turn is interrupted by its message."""
-        name, (fn, args, retry, timeout_s, undo, _, _) = job.name, job.call
+        name, (fn, args, retry, timeout_s, undo, _, _, finishes) = job.name, job.call
         if not self._activation.holds:
             await _stoppable(job, stop, self._wait_for_ownership())
         job.attempt_ms = self._journal.now_ms()
@@ -350,11 +370,12 @@ class StepRunner:
         turn_s = self._activation.cls.cls.turn_timeout_s if stop is None else None
         token = begin_background(self._context.group.rng, (timeout_s or turn_s) if retry else None)
         on_loop = stop is None or needs_loop(fn, args)
-        job.in_thread, job.stop = undo is not None and not on_loop, stop or job.stop
+        job.may_finish = finishes or (undo is not None and not on_loop)
+        job.stop = stop or job.stop
         try:
             work = (call_on_loop if on_loop else call_in_thread)(fn, *args)
             if timeout_s is not None or tracing.in_use():
-                work = self._limited_and_traced(name, id_, timeout_s, work)
+                work = self._limited_and_traced(job, id_, work)
             try:
                 value = job.result = await work
                 job.has_returned = stop is not None
@@ -363,6 +384,8 @@ class StepRunner:
                 end_background(token)
             if job.scope is not None and stop is not None:
                 await self.children.wait_sent()  # nothing repeats them once the result is recorded
+            if saving := self.children.pending.get(PROGRESS + name):
+                await shield(saving)  # or it would store its row again after the result
             if voice.spoke:
                 await voice.finish()
             what = f"step {name!r}"
@@ -372,13 +395,14 @@ class StepRunner:
                 self._journal.admit_large(name, len(data))
             return data
         finally:
-            voice.over, job.in_thread, job.scope, job.delayed_by = True, False, None, ""
+            voice.over, job.may_finish, job.scope, job.delayed_by = True, False, None, ""
             if stop is None:  # any other attempt has its context to itself
                 _reset(tokens)
 
     async def _limited_and_traced(
-        self, name: str, id_: str, timeout_s: float | None, work: Coroutine[Any, Any, Any]
+        self, job: RunningStep, id_: str, work: Coroutine[Any, Any, Any]
     ) -> Any:
+        name, timeout_s = job.name, job.call.timeout_s
         what, limit = f"step {name.partition('/')[0]}", asyncio.timeout(timeout_s)
         try:
             with working(self._activation, what, tracing.capture(), id_, "internal"):
@@ -388,7 +412,9 @@ class StepRunner:
             # After a failed task group, `asyncio.timeout` does not convert its own cancellation.
             if not limit.expired():
                 raise
-            raise Timeout(f"step {name!r} took longer than {timeout_s:g} s") from error
+            text = f"step {name!r} took longer than {timeout_s:g} s"
+            outcome = "not_applied" if self._is_own(job) else "unknown"
+            raise Timeout(text, outcome=outcome) from error
         finally:
             work.close()
 
@@ -409,6 +435,9 @@ class StepRunner:
             if not job.wanted or not self.try_enter(job):
                 return
             began, job.stop = True, partial(activation.cancel, message, "the step was cancelled")
+            turn = current_turn.get()
+            if turn and turn.until and job.call.timeout_s and not name.startswith(UNDO):
+                turn.until += job.call.timeout_s  # the turn's own limit remains for its commit
             try:
                 with tracing.resumed(carried, ""):
                     value = stored = await self._call(job, None)
@@ -416,7 +445,7 @@ class StepRunner:
                     stored = await self._upload(value)
             finally:
                 job.stop = None
-            if not job.wanted:
+            if not job.wanted and not job.call.finishes:
                 raise Cancelled(f"step {name!r} was cancelled; rolled back")
             buffer = activation.state.begin(current_turn.get())
             row, in_doubt = job.make_row(value, None), True
@@ -424,8 +453,8 @@ class StepRunner:
                 row = row._replace(value=stored)
                 buffer.uploads += (stored,)
             buffer.add_row(STEPS, step_key(self._journal.id, name), row.encode())
-            if name in self._journal.failures:
-                buffer.add_row(STEPS, self._journal.failures_key(name), None)
+            for outdated in self._journal.outdated_by(name, row):
+                buffer.add_row(STEPS, step_key(self._journal.id, outdated), None)
 
         while job.wanted or in_doubt:
             self._check_here()
@@ -481,6 +510,10 @@ async def _stoppable(job: RunningStep, stop: Callable[[], object] | None, work: 
         return await work
     finally:
         job.stop = None
+
+
+def _is_timeout(error: BaseException) -> bool:
+    return isinstance(error, TimeoutError) and retry_after_s(error) is None
 
 
 def _value_of(outcome: Outcome) -> bytes:

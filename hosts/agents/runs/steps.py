@@ -28,6 +28,7 @@ from quorate.core.typed import TypeForm, V, check_type
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.output import EventChannel
+    from quorate.hosts.model.hooks import OnCancel
 
 R = TypeVar("R")
 Ts = TypeVarTuple("Ts")
@@ -44,6 +45,8 @@ class StepCall(NamedTuple):
     undo_retry: Retry | None = None
     is_internal: bool = False
     """Whether it only records or awaits a run or a job, and runs no user code."""
+    finishes: bool = False
+    """Whether a cancellation lets the attempt in progress finish."""
 
 
 class Steps(Protocol):
@@ -102,6 +105,11 @@ def check_seconds(what: str, given: object) -> float | None:
     return given
 
 
+def _check_wait(what: str, given: object) -> float | None:
+    """Like `check_seconds`, but a time that has passed counts as 0, as in `asyncio.sleep`."""
+    return check_seconds(what, 0 if isinstance(given, int | float) and given < 0 else given)
+
+
 @overload
 async def step(
     name: str,
@@ -111,6 +119,7 @@ async def step(
     timeout: float | None = None,
     undo: Callable[[R], object] | None = None,
     undo_retry: Retry | int | None = None,
+    on_cancel: OnCancel = "stop",
 ) -> R: ...
 @overload
 async def step(
@@ -121,6 +130,7 @@ async def step(
     timeout: float | None = None,
     undo: Callable[[R], object] | None = None,
     undo_retry: Retry | int | None = None,
+    on_cancel: OnCancel = "stop",
 ) -> R: ...
 async def step(
     name: str,
@@ -130,6 +140,7 @@ async def step(
     timeout: float | None = None,
     undo: Callable[[Any], object] | None = None,
     undo_retry: Retry | int | None = None,
+    on_cancel: OnCancel = "stop",
 ) -> Any:
     """Call `fn(*args)` once in this run, and record its result or its exception.
 
@@ -144,16 +155,20 @@ async def step(
         *args: Its arguments.
         retry: The number of attempts, or a `Retry`. With it, the step also waits for an open
             breaker or a rate limit, which uses no attempt. Permanent errors are not retried.
-        timeout: Seconds for each attempt.
+        timeout: Seconds for each attempt. For a method of the agent, it replaces `turn_timeout_s`.
         undo: A compensation, called with the result if the run later fails or is cancelled. Steps
             are undone in reverse order.
         undo_retry: Like `retry`, for `undo`. Defaults to 8 attempts, 0.5 to 30 seconds apart.
+        on_cancel: With `"finish"`, a cancellation lets the attempt in progress finish, so that it
+            can be undone. With `"stop"`, it cancels an async function at once.
 
     Returns:
         The result of `fn`, from the journal if the step has finished before.
 
     Raises:
         Exception: The exception that `fn` raised.
+        Timeout: The last attempt took too long. Its `outcome` is `unknown`, unless the step is a
+            method of the agent, which is rolled back.
         UsageError: The call is outside a durable method, or the name was already used.
         LimitExceeded: The result is too large, or the run has too many steps.
     """
@@ -174,7 +189,12 @@ async def step(
     limit_s = None if timeout is None else check_seconds(f"step {name!r:.60}, timeout=", timeout)
     if undo is None and undo_retry is not None:
         raise UsageError(f"step {name!r:.60}: undo_retry= needs undo=")
-    call = StepCall(fn, args, retry_of(retry), limit_s, undo, retry_of(undo_retry))
+    if on_cancel not in ("stop", "finish"):
+        raise UsageError(
+            f'step {name!r:.60}: on_cancel= is "stop" or "finish", not {on_cancel!r:.60}'
+        )
+    finishes = on_cancel == "finish"
+    call = StepCall(fn, args, retry_of(retry), limit_s, undo, retry_of(undo_retry), False, finishes)
     return await run.step(name, call)
 
 
@@ -187,6 +207,7 @@ async def receive(name: str, *, type: TypeForm[V] = object, timeout: float | Non
         name: The name of the message.
         type: The type of its value.
         timeout: Seconds, counted from when the run first reached this call. No limit by default.
+            A negative number counts as 0.
 
     Returns:
         The value.
@@ -197,20 +218,21 @@ async def receive(name: str, *, type: TypeForm[V] = object, timeout: float | Non
         UsageError: The call is outside a durable method.
     """
     run = _run_of("quorate.receive()")
-    return await run.receive(name, check_type(type), check_seconds("receive(timeout=)", timeout))
+    return await run.receive(name, check_type(type), _check_wait("receive(timeout=)", timeout))
 
 
 async def sleep(seconds: float) -> None:
     """Pause a run. The wait is durable: a failover or a restart does not reset it.
 
     Args:
-        seconds: The duration, counted from when the run first reached this call.
+        seconds: The duration, counted from when the run first reached this call. A negative
+            number counts as 0, so `sleep(due - time.time())` waits until a given time.
 
     Raises:
-        UsageError: The call is outside a durable method, or `seconds` is not a non-negative number.
+        UsageError: The call is outside a durable method, or `seconds` is not a finite number.
     """
     run = _run_of("quorate.sleep()")
-    wait_s = check_seconds("sleep()", seconds)
+    wait_s = _check_wait("sleep()", seconds)
     if wait_s is None:
         raise UsageError("sleep() needs a number of seconds, not None")
     await run.sleep(wait_s)

@@ -17,6 +17,7 @@ from zlib import crc32
 
 from quorate.core import codec, typed
 from quorate.core.errors import LimitExceeded, Timeout, Unavailable, UsageError
+from quorate.core.group.claims import on_claim
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
 from quorate.core.typed.results import answer_reader
@@ -33,6 +34,7 @@ from quorate.hosts.agents.runs.replay.version_markers import Patches
 from quorate.hosts.agents.runs.result_metadata import note_of, read_result, with_note
 from quorate.hosts.agents.runs.rows import (
     ENDING,
+    LOCK_WARNING,
     WARNING,
     RunRow,
     StepRow,
@@ -107,8 +109,14 @@ class Body:
         self.retries = run.retries
         self.undos: dict[str, StepCall] = {}
         """The steps with an `undo` that the body has asked for."""
+        self.resumed: set[str] = set()
+        """Those of them that have no result, although an earlier execution may have begun them."""
+        self.has_claim = False
+        """Whether the body has asked for a cluster lock or a leadership."""
+        self._has_lock_warning = LOCK_WARNING in rows
         self._cls, self._run, self._load = cls, run, load
         method = cls.methods.get(run.method)
+        self._fails_on = Exception if method is None else method.policy.fails_on
         code = fingerprint(method)
         self.history = History(rows, cls.cls.version, code)
         self.events: Callable[[], EventChannel | None] = lambda: None
@@ -145,6 +153,7 @@ class Body:
         last_step.set("")
         current_voice.set(None)
         current_run.set(self)
+        on_claim.set(self._on_claim)
         try:
             check_asyncio()
             method, args, kwargs = self._bind(self._load(self._run.body))
@@ -199,8 +208,28 @@ class Body:
         if ahead and not self.sequencer.cancelled:
             why = f"{type(error).__name__}: {text_of(error)[:300]}"
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
+        if not self.sequencer.cancelled and (bug := next(filter(self._is_bug, leaves), None)):
+            why = f"{type(bug).__name__}: {text_of(bug)[:300]}"
+            return Outcome(mismatch=f"the method raises {why}, which is not in fails_on=", bug=bug)
         causes = self.sequencer.failures.with_undelivered(set(self._causes(error, set())))
         return Outcome(error=error, causes=tuple(causes))
+
+    def _is_bug(self, error: BaseException) -> bool:
+        """Return whether the body's own code has raised an exception that it does not declare."""
+        is_timeout = type(error) is TimeoutError and self.sequencer.last_timeout
+        is_expected = is_timeout or id(error) in self._raised or isinstance(error, self._fails_on)
+        return isinstance(error, Exception) and not is_expected
+
+    def _on_claim(self, claim: str) -> None:
+        if current_run.get() is not self:  # a step inherits the context, but is never unloaded
+            return
+        self.has_claim = True
+        if not self._has_lock_warning:
+            self._has_lock_warning = True
+            self.sequencer.marks[LOCK_WARNING] = codec.encode_value(
+                f"its body takes the {claim}, which does not survive a move or a restart of its "
+                "agent. To limit how many runs execute at once, start them with key="
+            )
 
     def _on_task_error(self, strand: BodyTask, error: BaseException) -> None:
         if strand.task is not None and (
@@ -239,10 +268,14 @@ class Body:
             request.path, self._section_paths[section] = path, None
         if call.undo is not None:
             self.undos[name] = call
+            if not self.is_recorded(name) and self.history.has_passed(had_call=False):
+                self.resumed.add(name)
         try:
             return await self._result(request)
         except (asyncio.CancelledError, Timeout) as error:
-            if not call.is_internal and not isinstance(error, OverloadTimeout | BreakerTimeout):
+            goes_on = call.finishes and not isinstance(error, Timeout)
+            is_refusal = isinstance(error, OverloadTimeout | BreakerTimeout)
+            if not (call.is_internal or goes_on or is_refusal):
                 self.calls.cancel_awaited(name)
             raise
 

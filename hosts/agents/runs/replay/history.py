@@ -172,8 +172,10 @@ class History:
         row = self.rows.get(name)
         if row is None or (row.seconds == request.seconds and name in self.unasked):
             return name
-        if row.code == self._code and request.kind == "timer" and not request.is_sleep:
-            return name  # the duration of a timeout is computed from the clock
+        is_overdue = request.seconds == 0 and name in self.unasked
+        is_timeout = request.kind == "timer" and not request.is_sleep
+        if row.code == self._code and (is_timeout or is_overdue):
+            return name  # its duration is computed from the clock
         alike = self._alike.get((request.kind, request.of, row.before, request.seconds), deque())
         while alike and alike[0] not in self.unasked:
             alike.popleft()

@@ -21,6 +21,8 @@ class Outcome(NamedTuple):
     """The arguments of `continue_as_new`."""
     note: str = ""
     """The note of the answer."""
+    bug: BaseException | None = None
+    """With `mismatch`: the exception that `fails_on` does not list."""
 
 
 class Executor(Protocol):
