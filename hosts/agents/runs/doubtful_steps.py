@@ -69,6 +69,6 @@ class DoubtfulSteps:
         if doubt and STEP_WARNING + name not in journal.steps:
             step = f"step {name!r} {doubt}, so it is not undone"
             advice = f"check whether request {journal.request_id(name)!r} had an effect"
-            self._group.failures.failed("undos", f"run {journal.id!r}: {step}", advice)
+            self._group.failures.write("undos", f"run {journal.id!r}: {step}", advice)
             row = journal.plain_row(codec.encode_value(f"{step}: {advice}"))
             await journal.keep_step(STEP_WARNING + name, row)

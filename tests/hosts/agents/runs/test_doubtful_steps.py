@@ -177,6 +177,26 @@ def test_a_timed_out_attempt_counts_only_if_no_later_one_succeeds(is_declined, c
     run_scenario(scenario())
 
 
+def test_an_earlier_step_compensates_a_timed_out_charge_by_its_key():
+    async def body(agent, worker):
+        key = await quorate.step("key", quorate.request_id.get, undo=undo)
+        await quorate.step("charge", charge_under, key, timeout=2)
+
+    async def charge_under(key):
+        await note(key)
+        await pause(9)
+
+    async def scenario():
+        async with family(body) as (_, _, run):
+            await ended(run)
+            await run.retry()
+            assert await ended(run) == "failed"
+            assert EVENTS == ["p/key", "undo p/key", "p/~0.1/key", "undo p/~0.1/key"]
+            assert run.describe()["warning"] is None
+
+    run_scenario(scenario())
+
+
 async def kill(cluster):
     await cluster.kill("b")
 
