@@ -55,7 +55,7 @@ class TakenBack(str):
 class RunPolicy(NamedTuple):
     """The arguments of `@durable`."""
 
-    key_limit: int = 0
+    key_limit_runs: int = 0
     exclusive: bool = False
     fails_on: ErrorClasses = Exception
 

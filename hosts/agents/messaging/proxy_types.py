@@ -65,7 +65,7 @@ class KnownClass(NamedTuple):
                 starts=self.starts,
                 timeout_s=declared.timeout_s,
                 renamed=declared if declared.former_names else None,
-                key_limit_runs=declared.policy.key_limit,
+                key_limit_runs=declared.policy.key_limit_runs,
                 on_cancel=declared.on_cancel,
                 kind=self.kind,
             )

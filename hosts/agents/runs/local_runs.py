@@ -227,13 +227,13 @@ class LocalRuns(Deliveries):
 
     def _declared_limit(self, name: str, method: str) -> int:
         known = self.method_of(name, method)
-        if known is None or not known.policy.key_limit:
+        if known is None or not known.policy.key_limit_runs:
             why = "this host does not know the class" if known is None else "none is declared"
             raise UsageError(
                 f"key= needs a limit for {method!r} of agent {name!r}, and {why}: pass key_limit=, "
                 "or declare it with @quorate.durable(key_limit=...)"
             )
-        return known.policy.key_limit
+        return known.policy.key_limit_runs
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -351,7 +351,7 @@ class LocalRuns(Deliveries):
         """
         run = journal.run
         method = activation.cls.methods.get(run.method)
-        if method is None or not (method.policy.exclusive or method.policy.key_limit):
+        if method is None or not (method.policy.exclusive or method.policy.key_limit_runs):
             return run
         what, key = f"{activation.cls.kind}.{method.name}", concurrency_keys.agent_key(run.agent)
         warning = ""
