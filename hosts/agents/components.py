@@ -33,6 +33,7 @@ from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.messaging.inbox import Inbox
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.streams import Streams
+from quorate.hosts.agents.migration.code_search import CodeSearch
 from quorate.hosts.agents.migration.drain import Drain
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
@@ -127,6 +128,7 @@ class AgentComponents:
             self.calls.method_of,
             self.calls.common_name,
             self.directory.check_class,
+            self.code_search.find,
         )
 
     def _add_activations(self, context: AgentContext) -> None:
@@ -146,6 +148,7 @@ class AgentComponents:
             on_corrupt=lambda activation, error: self.health_monitor.on_error(activation, error),
             on_rebound=self._on_rebound,
             on_asked=lambda activation, message: self.deadlines.agree(activation, message),
+            parks=lambda activation, message: self.code_search.parks(activation, message),
             take_stored_tell=lambda agent, message: self.durable_messages.take_earlier(
                 agent, message
             ),
@@ -248,6 +251,7 @@ class AgentComponents:
             move=self.migration.move,
             running_steps=self.local_runs.gate.running,
         )
+        self.code_search: CodeSearch = CodeSearch(context, self)
         self.minority = Minority(context, self)
 
     def _reports(self) -> list[Any]:

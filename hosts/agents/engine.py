@@ -349,6 +349,7 @@ class AgentEngine:
             parts.restarts,
             parts.placement,
             parts.activations.crashes,
+            parts.code_search,
             *(parts.states, parts.migration, parts.migration_target, parts.anonymous),
         ):
             part.stop()
@@ -373,6 +374,7 @@ class AgentEngine:
             parts.lease,
             parts.migration,
             parts.migration_target,
+            parts.code_search,
             parts.placement,
             parts.activations.crashes,
             *(parts.local_runs, parts.run_collector, parts.schedules),

@@ -11,11 +11,13 @@ import difflib
 import inspect
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, Final
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
 
 from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.core.retry import Retry
+from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.model.blocking import BLOCKING, PoolOptions
 from quorate.hosts.model.crashes import CRASHES_MIN
 from quorate.hosts.model.durable import DURABLE, RunPolicy, as_start, manner_of
@@ -55,6 +57,28 @@ def may_be_defined(name: str) -> bool:
     return name.startswith("on_") or name == "check_state"
 
 
+class CodeNeed(NamedTuple):
+    """What a call or a run needs of its agent's class."""
+
+    method: str
+    positional: int
+    """The number of its positional arguments."""
+    keywords: tuple[str, ...]
+    version: int
+
+
+@lru_cache(maxsize=4096)
+def _excess_arguments(function: Callable[..., Any], need: CodeNeed) -> str:
+    """Return which arguments a method does not take, or "". A decorator may add missing ones."""
+    try:
+        call_signature(function).bind_partial(
+            None, *range(need.positional), **dict.fromkeys(need.keywords)
+        )
+    except TypeError as error:
+        return str(error)
+    return ""
+
+
 @dataclass(frozen=True, slots=True)
 class Method:
     """A method that can be called as a message."""
@@ -80,6 +104,8 @@ class Method:
     """The names that it had before, the most recent first."""
     kinds: tuple[str, ...] = ()
     """The current and former kinds of its class."""
+    taken_counts: set[int] = field(default_factory=set[int], compare=False)
+    """Numbers of positional arguments that it is known to take, so that calls need no check."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -135,6 +161,26 @@ class AgentClass:
             hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(names)}"
             raise UsageError(f"agents of class {self.kind!r} have no method {name!r}; {hint}")
         return found
+
+    def check_version(self, version: int) -> None:
+        """Raise `UsageError` if the class is older than a call's `min_version`."""
+        if version > self.cls.version:
+            raise UsageError(
+                f"min_version={version}, but the agent's host has version {self.cls.version} of "
+                f"the class {self.kind!r}: deploy that version"
+            )
+
+    def lacks(self, need: CodeNeed) -> UsageError | None:
+        """Return an error if the class lacks the version, the method or a parameter."""
+        try:
+            self.check_version(need.version)
+            method = self.method(need.method)
+        except UsageError as error:
+            return error
+        if excess := _excess_arguments(getattr(self.cls, method.name), need):
+            return UsageError(f"{self.kind}.{method.name} does not take the arguments: {excess}")
+        method.taken_counts.add(need.positional)
+        return None
 
 
 @dataclass(frozen=True, slots=True)

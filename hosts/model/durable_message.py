@@ -46,6 +46,8 @@ class DurableMessage(NamedTuple):
     carried: Carried = None
     on: str = ""
     """The qualified names in `Retry.on`, separated by spaces. Empty: every error is retried."""
+    min_version: int = 0
+    """The lowest version of the agent's class that may handle it."""
 
     def retried(self, retry: Retry) -> DurableMessage:
         """Return the message with this retry policy."""

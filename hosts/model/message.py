@@ -35,6 +35,10 @@ that tell's number, or 0 once that tell has been handled."""
 BEHIND: Final = "behind"
 """The option of a message that must not overtake its sender's stored tells. It is the key of the
 last one, and the log index at which a host has that. An `on_down` notice has the sender's name."""
+MIN_VERSION: Final = "min_version"
+"""The option of a call that needs at least this version of its agent's class."""
+NO_CODE: Final = "no_code"
+"""The option of a message that waits no longer for a host with its method or its parameters."""
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
 

@@ -99,6 +99,10 @@ class ActivationHost(MailboxHost, Protocol):
         """Start the turn of a `@shared` method, beside whatever runs."""
         ...
 
+    def parks(self, activation: Activation, message: Message, /) -> bool:
+        """Park a message that needs other code or follows one that does, or return False."""
+        ...
+
     def wait_for_arrival(self, sender: str, targets: Collection[str], /) -> Awaitable[None]:
         """Wait until an agent's earlier messages to these agents are in their mailboxes."""
         ...
@@ -595,6 +599,7 @@ class Activation:
             "life": self.life,
             "kind": self.cls.kind,
             "mailbox": len(self.queue),
+            "waiting_for_code": next(map(str, self.mailbox.parked.values()), None),
             "turns": self.turns,
             "busy_s": round(self.busy_s, 6),
             "running": None if turn is None else turn.message.method,

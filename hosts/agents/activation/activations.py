@@ -92,6 +92,7 @@ class Activations:
     on_corrupt: Callable[[Activation, QuorateError], None]
     on_rebound: Callable[[Activation, AgentRecord], None]
     on_asked: Callable[[Activation, Message], bool]
+    parks: Callable[[Activation, Message], bool]
     take_stored_tell: Callable[[Activation, Message], Message | None]
     wait_for_arrival: Callable[[str, Collection[str]], Awaitable[None]]
     on_extended: Callable[[Activation, Message, float], None]
@@ -420,6 +421,7 @@ class Activations:
                 idle_s is not None
                 and now - activation.last_active >= idle_s
                 and activation.idle
+                and not activation.mailbox.parked
                 and not activation.paused
                 and not activation.outbox.items
                 and activation.status is Status.ACTIVE

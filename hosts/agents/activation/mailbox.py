@@ -42,6 +42,7 @@ PATIENCE_RATIO: Final = 0.25
 """A background ask is looked at again after this share of the time that its caller still waits."""
 ANY_AGENT: Final = "*"
 """No name of an agent contains this character."""
+NO_SENDERS: Final = frozenset[str]()
 EMPTY: Final[deque[Message]] = deque(maxlen=0)
 """A shared empty queue for idle agents, because even an empty deque takes 760 bytes."""
 
@@ -133,6 +134,8 @@ class MailboxOwner(ActivationProtocol, GatedAgent, Protocol):
     def paused(self) -> bool: ...
     @property
     def has_exclusive_turns(self) -> bool: ...
+    def end_message(self, message: Message, ok: bool, value: object) -> None: ...
+    def nudge(self) -> None: ...
 
 
 class Mailbox:
@@ -143,10 +146,12 @@ class Mailbox:
         "_has_newcomers",
         "_overflow_bytes",
         "_owner",
+        "_parked_senders",
         "_recount_at",
         "_was_full",
         "backlog",
         "capacity",
+        "parked",
         "queue",
     )
 
@@ -154,6 +159,10 @@ class Mailbox:
         self._owner = owner
         self.queue = EMPTY
         self.capacity = owner.cls.cls.mailbox_messages_max
+        self.parked: dict[Message, QuorateError] = {}
+        """The messages that wait for other code, with the error for each if that comes too late.
+        They have left `queue`, and are older than their senders' messages in it."""
+        self._parked_senders = NO_SENDERS
         self.backlog: Admission | None = None
         self._overflow_bytes = 0
         """The size of the messages beyond `capacity`, including withdrawn ones until a recount."""
@@ -236,7 +245,9 @@ class Mailbox:
 
     def take_all(self) -> list[Message]:
         """Empty the mailbox, and return the messages that have not ended, in order."""
-        messages, self.queue, self._overflow_bytes = self.queue, EMPTY, 0
+        messages = [*self.parked, *self.queue]
+        self.parked.clear()
+        self.queue, self._overflow_bytes = EMPTY, 0
         for message in messages:
             self._release(message)
         return [message for message in messages if not message.ended]
@@ -258,6 +269,31 @@ class Mailbox:
         if self.backlog is not None:
             self.backlog.on_empty(self._owner.host.now())
             self.backlog = self.backlog if self.backlog.late_flows else None
+
+    # --- waiting for code -------------------------------------------------------------------------
+
+    def park(self, message: Message, error: QuorateError) -> None:
+        """Keep a message that `pop` has returned, until `unpark` or `take_all`."""
+        if len(self.parked) >= self.capacity:
+            self._owner.end_message(message, False, self.refuse("and too many wait for other code"))
+            return
+        self.parked[message] = error
+        self._parked_senders |= set(_senders_of(message))
+        if deadline_of(message) < math.inf:
+            self._plan_notice(message, self._owner.host.now())
+
+    def is_behind_parked(self, message: Message) -> bool:
+        """Return whether a message must stay behind a parked one."""
+        return not self._parked_senders.isdisjoint(_senders_of(message))
+
+    def unpark(self) -> None:
+        """Put the parked messages back at the front. Some may be parked again."""
+        if self.queue is EMPTY:
+            self.queue = deque[Message]()
+        self._reorder([*self.parked, *self.queue], self._owner.host.now())
+        self.parked.clear()
+        self._parked_senders = NO_SENDERS
+        self._owner.nudge()
 
     # --- deadlines --------------------------------------------------------------------------------
 
@@ -298,12 +334,14 @@ class Mailbox:
     def on_notice(self, message: Message, now: float) -> None:
         """Extend or refuse a waiting ask before its caller would report an unknown outcome."""
         if self._patience_s(message, now):
-            if self._owner.paused or self._is_advancing(message):
+            if self._owner.paused or message in self.parked or self._is_advancing(message):
                 self._extend(message, now)
                 self._recount(now)
             self._plan_notice(message, now)
         elif refusal := self.refusal_of(message):
             message.fail(refusal)
+            if message in self.parked:  # the messages behind it can start
+                self.unpark()
 
     def _is_advancing(self, message: Message) -> bool:
         """Return whether other turns keep an ask waiting, as opposed to an agent that hangs."""
@@ -318,6 +356,8 @@ class Mailbox:
         If no turn has ended meanwhile, the agent hangs, which the caller's breaker must notice.
         Then only the asks beyond `capacity` are refused.
         """
+        if message in self.parked:
+            return self.parked[message]
         owner, ticket = self._owner, ticket_of(message)
         if not message.came_at or ticket.deadline == math.inf or owner.paused or not owner.holds:
             return None

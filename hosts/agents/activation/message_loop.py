@@ -11,16 +11,17 @@ from collections.abc import Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import AgentNotFound, UsageError
 from quorate.core.tasks import resolve, retrieve_error, start_task
 from quorate.hosts.agents.activation.activation import OVER, Activation
-from quorate.hosts.agents.activation.failed_turns import counts
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED, counts
 from quorate.hosts.agents.activation.turn_runner import is_agents_error, run_exclusive, start_shared
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S, ROUND_S, SMOOTHING_RATIO
+from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.lifecycle import NO_MOVE, LifecycleEvent
 from quorate.hosts.model.log_context import belong_to
-from quorate.hosts.model.message import Message, Work
+from quorate.hosts.model.message import PATIENT, Message, Work
 from quorate.hosts.model.turn import RUNNING, Turn
 
 if TYPE_CHECKING:
@@ -168,6 +169,15 @@ async def _handle_messages(activation: Activation) -> None:
                 method.timing.add(now - message.came_at, False)
             continue
         has_passed_gate = False  # only now: dropping an expired message must not cost a turn
+        if message.body is not None:
+            try:  # noqa: SIM105 - `suppress` is slow
+                message.args, message.kwargs = decode_call(message.body)
+            except Exception:  # the turn reports it
+                pass
+        is_usual = method is not None and len(message.args) in method.taken_counts
+        may_wait = not is_usual or message.kwargs or message.options or mailbox.parked
+        if may_wait and host.parks(activation, message):
+            continue
         if method is None and message.work is None:
             _refuse_unknown_method(activation, message)
             continue
@@ -195,6 +205,11 @@ async def _handle_messages(activation: Activation) -> None:
 
 
 def _refuse_unknown_method(activation: Activation, message: Message) -> None:
+    options = message.options or {}
+    if GUARANTEED in options and PATIENT not in options:  # its sender waits a while for a deploy
+        text = f"agent {activation.name!r} has no method {message.method!r:.60}"
+        message.fail(AgentNotFound(text))
+        return
     try:
         activation.cls.method(message.method)
     except UsageError as error:  # it names the methods that exist

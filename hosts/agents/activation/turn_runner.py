@@ -25,7 +25,7 @@ from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status
 from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.message import Message
+from quorate.hosts.model.message import MIN_VERSION, NO_ARGUMENTS, Message
 from quorate.hosts.model.turn import (
     COMMITTING,
     ENDED,
@@ -262,6 +262,8 @@ async def run_method(
     request_id = None
     if message.options is not None:
         activation.host.handled_tells.check(message)
+        if MIN_VERSION in message.options and method and not method.durable:  # it could not wait
+            activation.cls.check_version(message.options[MIN_VERSION])
         if "request_id" in message.options and not turn.shared:
             request_id = str(message.options["request_id"])
             names = method.names if method else ()
@@ -308,7 +310,8 @@ def _call(activation: Activation, turn: Turn, method: Method) -> Any:
     if method.durable is None:
         message.timing = method.timing
     if message.body is not None:
-        message.args, message.kwargs = decode_call(message.body)
+        if message.kwargs is NO_ARGUMENTS:  # the message loop has not decoded them
+            message.args, message.kwargs = decode_call(message.body)
         message.body = None
     args = message.args
     kwargs = message.kwargs

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.runs.local_runs import LocalRuns
     from quorate.hosts.agents.runs.runs import Runs
     from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.model.classes import Method
+    from quorate.hosts.model.classes import CodeNeed, Method
     from quorate.hosts.model.fence import Fence
     from quorate.hosts.model.message import Sender
     from quorate.hosts.queues.outbox import JobOutbox
@@ -51,6 +51,8 @@ class AgentServices:
     """Maps (agent, method) to the method name that every host accepts."""
     check_class: Callable[[str, str, float], Awaitable[None]]
     """See `Directory.check_class`."""
+    find_code: Callable[[Activation, CodeNeed], Awaitable[bool]]
+    """See `CodeSearch.find`."""
 
 
 def _services(activation: Activation) -> AgentServices:

@@ -14,6 +14,7 @@ from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
 from quorate.core.machine.commands import LARGE_VERSION, REQUESTS_VERSION
 from quorate.core.machine.records import AgentRecord
+from quorate.hosts.model.classes import CodeNeed
 from quorate.hosts.model.start_spec import spec_of
 
 NAMESPACE: Final = "quorate"
@@ -45,6 +46,11 @@ class HostRow(NamedTuple):
     """Kind -> the method names that it accepts, separated by spaces; None in older releases."""
     lineages: dict[str, list[str]] | None = None
     """Kind -> `AgentClass.lineage`; None in older releases."""
+
+    def offers(self, kind: str, need: CodeNeed) -> bool:
+        """Return whether the host has the method and the version."""
+        names = (self.methods or {}).get(kind, "").split()
+        return need.method in names and self.classes[kind] >= need.version
 
 
 def row_value(row: HostRow) -> bytes:

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.errors import AgentNotFound, OutcomeUnknown, UsageError
+from quorate.core.errors import OutcomeUnknown, UsageError
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.guaranteed_tells import Keepalive
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import is_stoppable
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import PATIENT
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -53,11 +52,6 @@ class CallDeadlines:
         """Apply the method's terms to an incoming ask. Returns False if it must not be queued."""
         method = activation.cls.methods.get(message.method)
         options = message.options or {}
-        # The sender of a tell waits a while for a deploy.
-        if GUARANTEED in options and method is None and PATIENT not in options:
-            text = f"agent {activation.name!r} has no method {message.method!r:.60}"
-            message.fail(AgentNotFound(text))
-            return False
         if GUARANTEED in options:
             self._keepalive.watch(activation, message)
         if method is None:

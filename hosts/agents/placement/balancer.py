@@ -115,6 +115,11 @@ class Balancer:
             self._hot.clear()
         return now - self._calm_since >= CALM_S
 
+    def leave_alone(self, name: str, duration_s: float) -> None:
+        """Keep an agent where it is for a while."""
+        if self.group.leads:  # no other host would discard the entry
+            self._left_alone[name] = self._now() + duration_s
+
     def step_if_due(self) -> None:
         """Take the next step, if it is time for one."""
         if not self.calm or self._tasks:
@@ -199,7 +204,7 @@ class Balancer:
             if not isinstance(error, Timeout):  # a busy agent stays, and that is no fault
                 self.group.error_log.ended(what, error)
             self._counts["failed"] += 1
-            self._left_alone[move.name] = self._now() + LEFT_ALONE_S
+            self.leave_alone(move.name, LEFT_ALONE_S)
         else:
             self.group.error_log.succeeded(what)
             self._counts["moved"] += 1

@@ -40,6 +40,8 @@ class Delivery:
     """Consecutive infrastructure failures."""
     needs_space: bool = False
     """Its last attempt was refused because the disks were full."""
+    has_no_code: bool = False
+    """No host had the code for it, so its next attempt does not wait for one."""
     running: bool = False
     suspect: bool = False
     """It was due when its agent was taken over, so it may have crashed the last host."""

@@ -43,7 +43,7 @@ from quorate.hosts.model.durable_message import (
 )
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.message import BEHIND, Message, Sender, Work
+from quorate.hosts.model.message import BEHIND, MIN_VERSION, NO_CODE, Message, Sender, Work
 from quorate.hosts.model.turn import RUNNING, Turn, current_turn
 
 if TYPE_CHECKING:
@@ -242,6 +242,8 @@ class DurableMessages(Deliveries):
             return
         if hook := hook_of(key, message):
             await _call_hook(turn, agent, hook, message, delivery.failures)
+        elif _must_wait(activation, delivery, message):
+            raise NotCommitted(f"{message.method} waits for a host with suitable code")
         elif message.method not in activation.cls.methods and self._is_recent(message):
             raise NotCommitted(
                 f"the agent has no method {message.method!r}; waiting for a deployment that adds it"
@@ -416,11 +418,36 @@ def _waiting_turn(wait: Work) -> Message:
     return message
 
 
+def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessage) -> bool:
+    """Return whether a stored tell waits for other code, or behind a message that does.
+
+    A stand-in is parked for it, which keeps its sender's later messages behind it.
+    """
+    if delivery.has_no_code:
+        delivery.has_no_code = False
+        return False
+    sender = Sender(stored.host, stored.sender, stored.epoch)
+    stand_in = Message("call", stored.method, {MIN_VERSION: stored.min_version}, sender)
+    stand_in.args, stand_in.kwargs = decode_call(stored.body)
+
+    async def resume(_: AgentHooks) -> None:
+        if NO_CODE in (stand_in.options or ()):
+            delivery.has_no_code = True
+        else:  # the next message must not pass it as one that is being retried
+            delivery.undelivered = 0
+
+    stand_in.work = resume
+    is_parked = any(other.work and other.sender == sender for other in activation.mailbox.parked)
+    return is_parked or activation.host.parks(activation, stand_in)
+
+
 async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: DurableMessage) -> None:
     activation = activation_of(turn)
     turn.message.sender = Sender(message.host, message.sender, message.epoch)
     turn.message.level = message.level
     method = activation.cls.method(message.method)
+    if message.min_version:  # for the run that it may start
+        turn.message.options = {MIN_VERSION: message.min_version}
     args, kwargs = decode_call(message.body)
     if method.signature is not None:
         args, kwargs = method.signature.read(args, kwargs)

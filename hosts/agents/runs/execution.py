@@ -22,6 +22,7 @@ from quorate.core.errors import (
     QuorateError,
     Stopped,
     TooManyCrashes,
+    UsageError,
 )
 from quorate.core.tasks import shield, start_task
 from quorate.hosts.agents.reminders.retries import describe_error
@@ -40,7 +41,8 @@ from quorate.hosts.agents.runs.rows import CONTINUE, ENDING, OVER, RUNS, WARNING
 from quorate.hosts.agents.runs.step_runner import StepRunner, with_traceback
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.watch import suspension_text
-from quorate.hosts.model.envelope import error_parts
+from quorate.hosts.model.classes import CodeNeed
+from quorate.hosts.model.envelope import decode_call, error_parts
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.failures import as_agent_error
@@ -148,6 +150,9 @@ class RunExecution:
             await self._fail(body, run)
         elif run.cancelled:
             await self._fail(body, self._failed(body, outcome, self._cancellation(outcome)))
+        elif outcome.mismatch and await self._is_code_elsewhere(run):
+            reason = f"{outcome.mismatch[:REASON_CHARS_MAX]}; it waits for a host that can run it"
+            await self._suspend(reason, None, awaits_move=True)
         elif outcome.mismatch and not (outcome.error is not None and self._is_new(run)):
             await self._suspend(outcome.mismatch[:REASON_CHARS_MAX], outcome.bug)
         elif outcome.arguments is None and await self._takes_late_message(body):
@@ -267,7 +272,23 @@ class RunExecution:
             self._events = EventChannel(self._context.group.machine, self.journal, context)
         return self._events
 
+    async def _is_code_elsewhere(self, run: RunRow) -> bool:
+        """Return whether only other hosts have the run's method, parameters or version.
+
+        If so, the agent moves to one of them if it can.
+        """
+        try:
+            args, kwargs = decode_call(self.journal.load(run.body))
+        except UsageError:
+            return False
+        activation = self.activation
+        need = CodeNeed(run.method, len(args), tuple(kwargs), run.min_version)
+        find_code = activation.host.services.find_code
+        return activation.cls.lacks(need) is not None and await find_code(activation, need)
+
     def _is_new(self, run: RunRow) -> bool:
+        if run.min_version > self.activation.cls.cls.version:
+            return False  # it is no mistake, and the run waits for that version
         is_young = self.journal.now_ms() - run.at_ms < NEW_RUN_MS
         return is_young and not (self.journal.steps or run.generation or run.suspended)
 
@@ -343,14 +364,18 @@ class RunExecution:
         await start_next_generation(self._context.group.machine, self.journal)
         self.has_continued = True
 
-    async def _suspend(self, reason: str, bug: BaseException | None) -> None:
+    async def _suspend(
+        self, reason: str, bug: BaseException | None, *, awaits_move: bool = False
+    ) -> None:
         """Record the reason if it is new, or if somebody waits for it to be confirmed."""
         journal, run = self.journal, self.journal.run
         if run.status in OVER or (reason == run.suspended and not journal.was_woken()):
             return
         changed_ms = run.changed_ms if run.suspended else journal.now_ms()
-        marked = run._replace(suspended=reason, was_suspended=True, changed_ms=changed_ms)
-        if await journal.replace_run(marked) and reason != run.suspended:
+        marked = run._replace(
+            suspended=reason, was_suspended=True, changed_ms=changed_ms, awaits_move=awaits_move
+        )
+        if await journal.replace_run(marked) and reason != run.suspended and not awaits_move:
             self._context.on_problem(suspension_text(self.id, marked))
             if bug is not None:  # only this log has tracebacks
                 self._context.group.failures.write("runs", f"run {self.id!r} is suspended", bug)

@@ -107,7 +107,7 @@ async def wait_caught_up(group: Group, id_: str) -> None:
 
 def is_reported(run: RunRow) -> bool:
     """Return whether to report a suspension to the caller. A caller inside a run waits instead."""
-    return bool(run.suspended) and not run.cancelled and not is_in_run()
+    return bool(run.suspended) and not (run.cancelled or run.awaits_move or is_in_run())
 
 
 async def check_suspension(group: Group, id_: str) -> None:

@@ -175,6 +175,7 @@ class Body:
         self.sequencer.end_if_replayed(outcome)
 
     def _bind(self, arguments: bytes) -> tuple[Method, tuple[Any, ...], dict[str, Any]]:
+        self._cls.check_version(self._run.min_version)
         method = self._cls.method(self._run.method)
         what = f"{self._cls.kind}.{self._run.method}"
         if method.durable is None:

@@ -1,0 +1,165 @@
+"""Finds a host for work that its agent's host lacks the code for, as during a rolling deploy.
+
+The agent's host asks the connected hosts what they have registered. Their rows would not do: a
+replica that has just started sends calls before it has a lease, and so before it has a row.
+
+Invariants: a message that waits for code is not overtaken by its sender's later messages. An agent
+does not move to a host that lacks what it has recently moved for, so it cannot bounce.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.core.errors import QuorateError, Timeout, Unavailable
+from quorate.core.group.task_set import TaskSet
+from quorate.hosts.agents.placement.occupancy import demand_of
+from quorate.hosts.model.classes import CodeNeed
+from quorate.hosts.model.message import MIN_VERSION, NO_CODE, Message
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.components import AgentComponents
+    from quorate.hosts.model.context import AgentContext
+
+HAS_CODE: Final = "agent.has_code"
+ANSWER_S: Final = 0.5
+"""For a host that answers later, its row decides."""
+AGAIN_S: Final = 0.5
+MOVE_TIMEOUT_S: Final = 10.0
+REMEMBERED_S: Final = 300.0
+"""For this long, an agent stays with the code that it has moved for."""
+
+
+def _need_of(message: Message) -> CodeNeed:
+    """Return what a message with decoded arguments needs."""
+    version = (message.options or {}).get(MIN_VERSION, 0)
+    return CodeNeed(message.method, len(message.args), tuple(message.kwargs), version)
+
+
+class CodeSearch:
+    """Parks the messages that one host lacks the code for, and moves their agents."""
+
+    def __init__(self, context: AgentContext, parts: AgentComponents) -> None:
+        self._context = context
+        self._group = context.group
+        self._now = context.group.clock.monotonic
+        self._parts = parts
+        self._tasks = TaskSet(context.group.own_loop, "find code")
+        self._watched: set[Activation] = set()
+        self._moving: set[str] = set()
+        self._moved_for: dict[str, CodeNeed] = {}
+        """Agent -> what this host could last serve for it, when its own host could not."""
+        context.group.requests.handle(HAS_CODE, self._on_asked)
+
+    # --- messages ---------------------------------------------------------------------------------
+
+    def parks(self, activation: Activation, message: Message) -> bool:
+        """Park a message that needs other code or follows one that does, or return False."""
+        if message.sender is None or activation.anonymous:
+            return False
+        error = None
+        method = activation.cls.methods.get(message.method)
+        # A durable method starts its run, which can wait for longer than a message.
+        if not (method and method.durable) and NO_CODE not in (message.options or ()):
+            error = activation.cls.lacks(_need_of(message))
+        if error is None and activation.mailbox.is_behind_parked(message):
+            error = Timeout(
+                f"agent {activation.name!r}, {message.method}: the call was not started, because "
+                "an earlier message of its sender waits for other code"
+            )
+        if error is None:
+            return False
+        activation.mailbox.park(message, error)
+        if activation not in self._watched:
+            self._watched.add(activation)
+            self._tasks.spawn(self._watch(activation))
+        return True
+
+    async def _watch(self, activation: Activation) -> None:
+        """Look for code until the parked messages have left with their agent, or given up."""
+        mailbox = activation.mailbox
+        while mailbox.parked:
+            needs = {
+                message: _need_of(message)
+                for message, error in mailbox.parked.items()
+                if not isinstance(error, Timeout)
+            }
+            is_coming = {
+                need: await self.find(activation, need) or need.version > activation.cls.cls.version
+                for need in dict.fromkeys(needs.values())
+            }
+            has_given_up = False
+            for message, need in needs.items():
+                is_late = message.kind == "tell" and self._now() > message.deadline
+                if (message.ended or is_late or not is_coming[need]) and message in mailbox.parked:
+                    message.options = {**(message.options or {}), NO_CODE: True}
+                    has_given_up = True
+            if has_given_up:
+                mailbox.unpark()
+            else:
+                await self._parts.directory.wait(activation.name, self._now() + AGAIN_S)
+        self._watched.remove(activation)
+
+    # --- hosts ------------------------------------------------------------------------------------
+
+    async def find(self, activation: Activation, need: CodeNeed) -> bool:
+        """Return whether a live host can serve a need, and begin to move the agent if it may."""
+        name, kind = activation.name, activation.record.kind
+        question = [name, kind, need, self._moved_for.get(name, need)]
+        hosts = [host for host in self._group.versions.peers() if self._context.is_up(host)]
+        answers = await asyncio.gather(
+            *(self._group.requests.ask(host, HAS_CODE, question, ANSWER_S) for host in hosts),
+            return_exceptions=True,
+        )
+        is_offered, unsuitable = False, set(self._parts.hosts.rows)
+        for host, answer in zip(hosts, answers, strict=True):
+            if isinstance(answer, list):
+                is_offered |= answer[0]
+                if all(answer):
+                    unsuitable.discard(host)
+            # The host is slow, or of an earlier release. Its row names methods, but no parameters.
+            elif isinstance(answer, Unavailable) or need.method not in activation.cls.methods:
+                row = self._parts.hosts.get(host)
+                is_offered |= row is not None and row.offers(kind, need)
+        if is_offered and activation.alive and name not in self._moving:
+            placement = self._parts.placement
+            placement.balancer.leave_alone(name, REMEMBERED_S)
+            if target := placement.candidates.find(name, demand_of(activation.record), unsuitable):
+                self._moving.add(name)
+                self._tasks.spawn(self._move(name, target.id))
+        return is_offered
+
+    async def _move(self, name: str, host: str) -> None:
+        began = self._now()
+        try:
+            await self._parts.migration.move(name, host, timeout=MOVE_TIMEOUT_S, interrupts=False)
+        except QuorateError:  # the work that waits makes the next attempt, or reports the lack
+            await asyncio.sleep(self._now() - began)  # each attempt holds back the agent's steps
+        self._moving.remove(name)
+
+    def _on_asked(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
+        """Answer whether this host can serve an agent's present need, and its earlier one."""
+        name, kind, *fields = args
+        needs = [
+            CodeNeed(method, count, tuple(words), version)
+            for method, count, words, version in fields
+        ]
+        cls = self._parts.classes.get(kind)
+        answer = [cls is not None and not cls.lacks(need) for need in needs]
+        self._parts.placement.balancer.leave_alone(name, REMEMBERED_S)
+        if answer[0]:
+            if name not in self._moved_for:
+                self._group.scheduler.call_later(REMEMBERED_S, lambda: self._moved_for.pop(name))
+            self._moved_for[name] = needs[0]
+        reply(answer)
+
+    # --- shutdown ---------------------------------------------------------------------------------
+
+    def stop(self) -> None:
+        self._tasks.cancel()
+
+    async def wait_stopped(self) -> None:
+        await asyncio.gather(*self._tasks, return_exceptions=True)
