@@ -49,6 +49,7 @@ PREFETCH_VERSION: Final = 10
 FILLING_PUT_VERSION: Final = 11
 HASH_COMPARE_VERSION: Final = 11
 FOLLOWS_VERSION: Final = 11
+MIN_VERSION_OPTION_VERSION: Final = 11
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

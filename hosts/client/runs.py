@@ -159,7 +159,8 @@ class RemoteRuns(Runs):
         words = None if call.known.starts is None else await call.known.starts(until)
         if change.get("timeout") is not None or not call_context.get():
             change["timeout"] = max(0.0, until - now())
-        message = call.agent, call.method, body, dict[str, Any](), words
+        options = {name: value for name, value in call.options.items() if name == "min_version"}
+        message = call.agent, call.method, body, options, words
         return await self._transport.order(name, message, *more, **change)
 
     async def start(

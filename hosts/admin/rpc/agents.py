@@ -34,7 +34,10 @@ from quorate.hosts.model.names import check_name
 METHOD_CHARS_MAX: Final = 256
 SECONDS_MAX: Final = 365 * 86_400
 OPTIONS: Final = {
-    **{name: CHECKS[name] for name in ("consistency", "priority", "request_id", "on_cancel")},
+    **{
+        name: CHECKS[name]
+        for name in ("consistency", "priority", "request_id", "on_cancel", "min_version")
+    },
     **dict.fromkeys(("timeout", "kept_s", "method_s"), CHECKS["timeout"]),
     **dict.fromkeys(("after", STREAM, GUARANTEED, FOLLOWS), CHECKS["after"]),
     RESENT: CHECKS["request_id"],

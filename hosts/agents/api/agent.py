@@ -368,6 +368,7 @@ class Agent(AgentHooks):
             on_cancel: OnCancel | None = None,
             after: int | None = None,
             detached: bool | None = None,
+            min_version: int | None = None,
         ) -> Self:
             """On a proxy: return a proxy with different call options. See `AgentProxy.options`.
 
@@ -381,6 +382,7 @@ class Agent(AgentHooks):
                 on_cancel: Whether to `"stop"` or `"finish"` the turn of a cancelled call.
                 after: The number of items already read, to resume a stream.
                 detached: If True, a child run is neither cancelled nor retried with its parent.
+                min_version: The lowest `version` of the class that may handle the call or its run.
 
             Returns:
                 A new proxy for the same agent.

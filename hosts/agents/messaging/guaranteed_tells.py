@@ -36,6 +36,7 @@ from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.activation.priority_mailbox import NORMAL, rank_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
+from quorate.hosts.agents.messaging.options import min_version_in
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, split_type_info
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
@@ -169,12 +170,15 @@ class GuaranteedSender:
             options, known = split_type_info(options, args, kwargs)
             starts, kind = known.starts, known.kind
         retry: Retry = options.get("retry") or RETRY
+        min_version = min_version_in(options, self._group)
         body = wire.encode_call(args, kwargs, method)
         if options["delivery"] == "exactly_once" and _commits(turn) and home_of(target) is None:
             assert turn is not None
             if error := self._directory.class_error(target, kind):
                 raise error
-            self._with_commit(turn, target, method, body, options.get("consistency"), retry)
+            self._with_commit(
+                turn, target, method, body, options.get("consistency"), retry, min_version
+            )
             if starts is not None and self._directory.lookup(target) is None:
                 turn.on_closed.append(partial(self._start, turn, starts))
             return
@@ -197,7 +201,14 @@ class GuaranteedSender:
     # --- with the turn's commit -------------------------------------------------------------------
 
     def _with_commit(
-        self, turn: Turn, target: str, method: str, body: bytes, level: str | None, retry: Retry
+        self,
+        turn: Turn,
+        target: str,
+        method: str,
+        body: bytes,
+        level: str | None,
+        retry: Retry,
+        min_version: int,
     ) -> None:
         holder = activation_of(turn)
         if holder.degraded:
@@ -218,6 +229,7 @@ class GuaranteedSender:
             *(self._group.time.now_ms(), self._context.host_id, holder.name),
             *(holder.epoch, method, body, level),
             carried=tracing.capture(),
+            min_version=min_version,
         ).retried(retry)
         data = durable.encode()
         if not self._reserve(line_of(key), len(data) + MESSAGE_BYTES):

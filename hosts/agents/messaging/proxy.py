@@ -225,6 +225,7 @@ class AgentProxy(_Names):
         on_cancel: OnCancel | None = None,
         after: int | None = None,
         detached: bool | None = None,
+        min_version: int | None = None,
     ) -> AgentProxy:
         """Return a proxy for the same agent with different call options.
 
@@ -245,6 +246,8 @@ class AgentProxy(_Names):
                 `"finish"` (the default) lets the turn complete.
             after: The number of items already read, to resume the stream with this `request_id`.
             detached: If True, a child run is neither cancelled nor retried with its parent.
+            min_version: The lowest `version` of the agent's class that may handle the call or
+                execute its run. The agent moves to a host with that version, or the work waits.
 
         Returns:
             A new proxy. This proxy is unchanged.
@@ -261,6 +264,7 @@ class AgentProxy(_Names):
             "retry": retry,
             "on_cancel": on_cancel,
             "after": after,
+            "min_version": min_version,
         }
         merged = with_options(self._options, overrides)
         proxy = AgentProxy(self._calls, self._name, merged, self._cls)

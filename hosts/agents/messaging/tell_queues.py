@@ -39,7 +39,7 @@ from quorate.hosts.model.message import FOLLOWS, MESSAGE_BYTES
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.ask_retry import AskHandle
 
-SENT: Final = ("consistency", "priority", "timeout")
+SENT: Final = ("consistency", "priority", "timeout", "min_version")
 """The options that are sent with each attempt."""
 UNDELIVERED_FIRST_S: Final = 0.05
 UNDELIVERED_MAX_S: Final = 5.0

@@ -19,6 +19,7 @@ from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.tasks import retrieve_error, shield, start_task
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
+from quorate.hosts.agents.messaging.options import min_version_in
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.retention import is_being_deleted
@@ -40,6 +41,7 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.step_gate import waiting_for
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
@@ -85,6 +87,7 @@ class Child(NamedTuple):
     independent: bool = False
     kind: str = ""
     """See `ProxyTypeInfo.kind`."""
+    min_version: int = 0
 
 
 class Tell(NamedTuple):
@@ -291,6 +294,7 @@ class Children:
                 *(link.agent, call.method, *decode_call(call.body)),
                 *(link.child, link.delay_s, CALL_S, call.key, call.key_limit_runs),
                 parent=([parent, self.activation.name], same, put),
+                min_version=min_version_in({MIN_VERSION: call.min_version}, self._group),
             )
         elif child.status in ("failed", "cancelled") and _is_retried(link):
             put = child_links.link_write(parent, name, link._replace(cancelled_ms=0))

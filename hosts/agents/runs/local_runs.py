@@ -51,6 +51,7 @@ from quorate.hosts.agents.runs.step_gate import StepGate
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import ACTIVE
 from quorate.hosts.model.envelope import encode_call, error_parts
+from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import (
     ARGUMENTS_MARK,
@@ -151,14 +152,19 @@ class LocalRuns(Deliveries):
         key: str = "",
         key_limit_runs: int = 0,
         parent: tuple[list[str], list[commands.Command], commands.Command] | None = None,
+        min_version: int | None = None,
     ) -> str:
         """Start a run of an agent's method, wherever the agent is, and return the run's ID.
 
         Repeating an ID refers to the same run. Raises `UsageError`, `Unavailable`, or `Refused` if
         the ID belongs to a different run. For a child, `parent` is `RunRow.parent`, the comparisons
-        that guard its start, and the write of its link.
+        that guard its start, and the write of its link. By default, `min_version` is that of the
+        message whose turn starts the run.
         """
         group = self._group
+        if min_version is None:
+            turn = current_turn.get()
+            min_version = int(((turn and turn.message.options) or {}).get(MIN_VERSION, 0))
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
         body = arguments = encode_call(args, kwargs, method)
         if is_large := len(body) > VALUE_BYTES_MAX:
@@ -167,13 +173,23 @@ class LocalRuns(Deliveries):
             timeout = timeout and max(0.0, began + timeout - group.clock.monotonic())
         now_ms = self.now_ms()
         is_old = group.machine.command_version < LINKS_VERSION
-        run = RunRow(name, method, body, now_ms, now_ms, carried=capture(), predates_links=is_old)
+        run = RunRow(
+            name,
+            method,
+            body,
+            now_ms,
+            now_ms,
+            carried=capture(),
+            predates_links=is_old,
+            min_version=min_version,
+        )
         new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
         at_ms, writes = self.due_ms(delay_s), list[commands.Command]()
         if parent is not None:
             run, new, writes = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
         if group.machine.command_version >= START_ROWS_VERSION:
-            writes += [] if key or delay_s else self._announce_code(id_, run)
+            # With `min_version`, the agent's present host may not be the one that begins the run.
+            writes += [] if key or delay_s or min_version else self._announce_code(id_, run)
             if len(body) > INLINE_ARGUMENTS_BYTES_MAX:
                 writes.append(commands.put(f"{id_}*", body, ns=RUN_ARGUMENTS))
                 run = run._replace(body=ARGUMENTS_MARK + f"{id_}*".encode())

@@ -43,6 +43,7 @@ from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
+from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.names import check_durable
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import check_id
@@ -256,6 +257,7 @@ class ChildCall(Invocation):
             detached=self._detached,
             timeout_s=self._options.get("timeout"),
             kind=known.kind,
+            min_version=self._options.get(MIN_VERSION, 0),
         )
 
     def _journal_name(self, scope: Scope, child: Child, asked_id: str = "") -> str:

@@ -21,6 +21,7 @@ from quorate.core.pagination import LocalPages, Page, Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
+from quorate.hosts.agents.messaging.options import min_version_in
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, split_type_info
 from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.call_scopes import current_scope
@@ -196,7 +197,15 @@ class Runs(PublicApi):
         async def attempt(left_s: float) -> None:
             left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s))
             left_s = await self._prepare_key(left_s) if key else left_s
-            await self._here.begin(*taken[:4], id_, delay_s, left_s, key, limit)
+            await self._here.begin(
+                *taken[:4],
+                id_,
+                delay_s,
+                left_s,
+                key,
+                limit,
+                min_version=min_version_in(taken.options, group),
+            )
 
         start = partial(group.once.again, attempt, timeout=timeout, request_id=id_, retry=retry)
         await (until_answered(start, has_timeout=bool(timeout)) if current_scope() else start())
@@ -259,7 +268,15 @@ class Runs(PublicApi):
         check_schedule_name(name)
         body = encode_call(taken.args, taken.kwargs, taken.method)
         check_size(body, f"the call of schedule {name!r}", BODY_BYTES_MAX)
-        row = ScheduleRow(taken.agent, taken.method, body, every, tz, bool(overlap))
+        row = ScheduleRow(
+            taken.agent,
+            taken.method,
+            body,
+            every,
+            tz,
+            bool(overlap),
+            min_version=min_version_in(taken.options, self._group),
+        )
         if not overlap:
             check_not_exclusive(self._here.method_of(taken.agent, taken.method), "overlap=False")
         self._schedules.planned(row)  # refuse a wrong `every` or `tz` at once

@@ -46,6 +46,8 @@ class ScheduleRow(NamedTuple):
     """How many times started no run, because of a pause or of `overlap=False`."""
     skipped_ms: int = 0
     """The last of these times, by the wall clock."""
+    min_version: int = 0
+    """See `RunRow.min_version`."""
 
 
 def first(row: ScheduleRow, now: Now) -> ScheduleRow:

@@ -288,7 +288,14 @@ class Schedules(LeaderTask):
         if row.is_paused or (not row.overlap and self._has_open_run(name, row)):
             following = times.skipping(row, following, now)
         elif id_ := self._run_id(name, row, following, now):
-            run = RunRow(row.agent, row.method, row.body, now.cluster_ms, now.cluster_ms)
+            run = RunRow(
+                row.agent,
+                row.method,
+                row.body,
+                now.cluster_ms,
+                now.cluster_ms,
+                min_version=row.min_version,
+            )
             is_old = machine.command_version < LINKS_VERSION
             run = with_schedule_key(self._group, run._replace(predates_links=is_old, schedule=name))
             following = following._replace(last=id_)
