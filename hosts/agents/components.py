@@ -251,7 +251,7 @@ class AgentComponents:
             move=self.migration.move,
             running_steps=self.local_runs.gate.running,
         )
-        self.code_search: CodeSearch = CodeSearch(context, self)
+        self.code_search = CodeSearch(context, self, self.placement, self.migration)
         self.minority = Minority(context, self)
 
     def _reports(self) -> list[Any]:

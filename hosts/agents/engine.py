@@ -360,9 +360,15 @@ class AgentEngine:
         if self._started and not self._stopped:
             await parts.restarts.hand_back(self.live.values())
             parts.local_runs.stop()  # or the runs would reactivate their agents
+            waiting = [name for name, agent in self.live.items() if agent.mailbox.parked]
             await parts.activations.close()
             await parts.activations.crashes.close()
             await parts.lease.give_up(self._revoke_s())
+            if waiting:
+                # Their senders resend parked messages until they know that the lease has ended.
+                # One that is here or in flight when the links close would have an unknown outcome.
+                parts.activations.lose_all()
+                await parts.migration_target.collect(waiting[0], self._group.machine.revision)
 
     async def wait_stopped(self) -> None:
         """Wait until all work has ended. Call `be_quiet` first."""

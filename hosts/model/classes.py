@@ -63,7 +63,8 @@ class CodeNeed(NamedTuple):
     method: str
     positional: int
     """The number of its positional arguments."""
-    keywords: tuple[str, ...]
+    keywords: str
+    """The names of its keyword arguments, separated by spaces."""
     version: int
 
 
@@ -72,7 +73,7 @@ def _excess_arguments(function: Callable[..., Any], need: CodeNeed) -> str:
     """Return which arguments a method does not take, or "". A decorator may add missing ones."""
     try:
         call_signature(function).bind_partial(
-            None, *range(need.positional), **dict.fromkeys(need.keywords)
+            None, *range(need.positional), **dict.fromkeys(need.keywords.split())
         )
     except TypeError as error:
         return str(error)

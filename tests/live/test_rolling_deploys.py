@@ -1,7 +1,8 @@
 """Rolling deploys of `examples/embed/orders.py` under load are invisible.
 
 Three uvicorn processes are restarted in turn with SIGTERM, each after `ok-to-stop`. The example's
-database counts how often each step and job has started.
+database counts how often each step and job has started. One deploy adds methods, which the new
+replicas call while the others still run the old code.
 """
 
 import asyncio
@@ -28,6 +29,22 @@ pytestmark = pytest.mark.timed
 DEPLOYS = 10 if os.environ.get("QUORATE_SOAK") == "1" else 1
 CUSTOMERS = 12
 CENTS = 450
+NEXT_RELEASE = {
+    "    async def queue_receipt(": """\
+    @quorate.durable
+    async def purchase(self, order_id: str, cents: int) -> None:
+        await quorate.step("charge", charge, order_id, self.name, cents, retry=3)
+        await quorate.step("queue receipt", self.queue_receipt, order_id, retry=3)
+
+    @quorate.shared
+    async def total_cents(self) -> int:
+        return await self.spent_cents()
+
+    async def queue_receipt(""",
+    "name).order(": "name).purchase(",
+    "name).spent_cents(": "name).total_cents(",
+}
+"""The edits of the example that add a durable and an ordinary method, and call them."""
 
 
 class Service:
@@ -40,6 +57,15 @@ class Service:
         self.processes, self.in_service = {}, []
         self.requests = defaultdict(set)
         self.turns = itertools.count()
+        self.code = EXAMPLES / "embed"
+
+    def release_new_methods(self):
+        source = (self.code / "orders.py").read_text()
+        for old, new in NEXT_RELEASE.items():
+            assert source.count(old) == 1, old
+            source = source.replace(old, new)
+        self.code = self.folder
+        (self.code / "orders.py").write_text(source)
 
     async def start(self, host):
         environment = {
@@ -49,7 +75,7 @@ class Service:
         }
         with (self.folder / f"{host}.log").open("ab") as log:
             self.processes[host] = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "uvicorn", "--app-dir", EXAMPLES / "embed", "orders:app"),
+                *(sys.executable, "-m", "uvicorn", "--app-dir", self.code, "orders:app"),
                 *("--port", self.http[host].rpartition(":")[2], "--log-level", "warning"),
                 cwd=self.folder,
                 env=child_environment(ROOT) | environment,
@@ -122,8 +148,11 @@ async def deploy_under_load(service):
                 load.create_task(keep_ordering(service, f"customer{number}", orders, finished))
             while len(orders) < CUSTOMERS:  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
-            for host in "abc" * DEPLOYS:
-                await service.restart(host)
+            for deploy in range(DEPLOYS):
+                if deploy == DEPLOYS // 2:
+                    service.release_new_methods()
+                for host in "abc":
+                    await service.restart(host)
             finished.set()
         while orders - service.attempts("receipts").keys():  # noqa: ASYNC110
             await asyncio.sleep(0.1)

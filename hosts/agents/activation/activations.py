@@ -470,6 +470,9 @@ class Activations:
         """End every activation without running hooks, and wait for their tasks."""
         activations = list(self.live.values())
         for activation in activations:
+            if activation.mailbox.parked:  # their senders keep them until this host has restarted
+                self.lose(activation)
+                continue
             self._remove(activation)
             for message in activation.drop(LifecycleEvent.LOST):
                 if message.kind == "tell":

@@ -262,7 +262,7 @@ async def run_method(
     request_id = None
     if message.options is not None:
         activation.host.handled_tells.check(message)
-        if MIN_VERSION in message.options and method and not method.durable:  # it could not wait
+        if MIN_VERSION in message.options and method and not method.durable:  # it was not parked
             activation.cls.check_version(message.options[MIN_VERSION])
         if "request_id" in message.options and not turn.shared:
             request_id = str(message.options["request_id"])

@@ -10,10 +10,11 @@ does not move to a host that lacks what it has recently moved for, so it cannot 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError, Timeout, Unavailable
+from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.model.classes import CodeNeed
@@ -21,7 +22,9 @@ from quorate.hosts.model.message import MIN_VERSION, NO_CODE, Message
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.components import AgentComponents
+    from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.migration.source import MigrationSource
+    from quorate.hosts.agents.placement.placement import Placement
     from quorate.hosts.model.context import AgentContext
 
 HAS_CODE: Final = "agent.has_code"
@@ -36,23 +39,27 @@ REMEMBERED_S: Final = 300.0
 def _need_of(message: Message) -> CodeNeed:
     """Return what a message with decoded arguments needs."""
     version = (message.options or {}).get(MIN_VERSION, 0)
-    return CodeNeed(message.method, len(message.args), tuple(message.kwargs), version)
+    return CodeNeed(message.method, len(message.args), " ".join(message.kwargs), version)
 
 
+@dataclass(eq=False, repr=False)
 class CodeSearch:
     """Parks the messages that one host lacks the code for, and moves their agents."""
 
-    def __init__(self, context: AgentContext, parts: AgentComponents) -> None:
-        self._context = context
-        self._group = context.group
-        self._now = context.group.clock.monotonic
-        self._parts = parts
-        self._tasks = TaskSet(context.group.own_loop, "find code")
+    context: AgentContext
+    parts: AgentParts
+    placement: Placement
+    migration: MigrationSource
+
+    def __post_init__(self) -> None:
+        self._group = self.context.group
+        self._now = self._group.clock.monotonic
+        self._tasks = TaskSet(self._group.own_loop, "find code")
         self._watched: set[Activation] = set()
         self._moving: set[str] = set()
         self._moved_for: dict[str, CodeNeed] = {}
         """Agent -> what this host could last serve for it, when its own host could not."""
-        context.group.requests.handle(HAS_CODE, self._on_asked)
+        self._group.requests.handle(HAS_CODE, self._on_asked)
 
     # --- messages ---------------------------------------------------------------------------------
 
@@ -100,7 +107,7 @@ class CodeSearch:
             if has_given_up:
                 mailbox.unpark()
             else:
-                await self._parts.directory.wait(activation.name, self._now() + AGAIN_S)
+                await self.parts.directory.wait(activation.name, self._now() + AGAIN_S)
         self._watched.remove(activation)
 
     # --- hosts ------------------------------------------------------------------------------------
@@ -109,25 +116,26 @@ class CodeSearch:
         """Return whether a live host can serve a need, and begin to move the agent if it may."""
         name, kind = activation.name, activation.record.kind
         question = [name, kind, need, self._moved_for.get(name, need)]
-        hosts = [host for host in self._group.versions.peers() if self._context.is_up(host)]
-        answers = await asyncio.gather(
+        hosts = list(filter(self.context.is_up, self._group.versions.peers()))
+        answers: list[Any] = await asyncio.gather(
             *(self._group.requests.ask(host, HAS_CODE, question, ANSWER_S) for host in hosts),
             return_exceptions=True,
         )
-        is_offered, unsuitable = False, set(self._parts.hosts.rows)
+        is_offered, unsuitable = False, set(self.parts.hosts.rows)
         for host, answer in zip(hosts, answers, strict=True):
-            if isinstance(answer, list):
+            if not isinstance(answer, BaseException):
                 is_offered |= answer[0]
                 if all(answer):
                     unsuitable.discard(host)
             # The host is slow, or of an earlier release. Its row names methods, but no parameters.
             elif isinstance(answer, Unavailable) or need.method not in activation.cls.methods:
-                row = self._parts.hosts.get(host)
+                row = self.parts.hosts.get(host)
                 is_offered |= row is not None and row.offers(kind, need)
         if is_offered and activation.alive and name not in self._moving:
-            placement = self._parts.placement
-            placement.balancer.leave_alone(name, REMEMBERED_S)
-            if target := placement.candidates.find(name, demand_of(activation.record), unsuitable):
+            self.placement.balancer.leave_alone(name, REMEMBERED_S)
+            if target := self.placement.candidates.find(
+                name, demand_of(activation.record), unsuitable
+            ):
                 self._moving.add(name)
                 self._tasks.spawn(self._move(name, target.id))
         return is_offered
@@ -135,21 +143,18 @@ class CodeSearch:
     async def _move(self, name: str, host: str) -> None:
         began = self._now()
         try:
-            await self._parts.migration.move(name, host, timeout=MOVE_TIMEOUT_S, interrupts=False)
+            await self.migration.move(name, host, timeout=MOVE_TIMEOUT_S, interrupts=False)
         except QuorateError:  # the work that waits makes the next attempt, or reports the lack
             await asyncio.sleep(self._now() - began)  # each attempt holds back the agent's steps
         self._moving.remove(name)
 
-    def _on_asked(self, peer: str, args: list[Any], reply: Callable[[object], None]) -> None:
+    def _on_asked(self, peer: str, args: list[Any], reply: Reply) -> None:
         """Answer whether this host can serve an agent's present need, and its earlier one."""
-        name, kind, *fields = args
-        needs = [
-            CodeNeed(method, count, tuple(words), version)
-            for method, count, words, version in fields
-        ]
-        cls = self._parts.classes.get(kind)
+        name, kind, *encoded = args
+        needs = list(map(CodeNeed._make, encoded))
+        cls = self.parts.classes.get(kind)
         answer = [cls is not None and not cls.lacks(need) for need in needs]
-        self._parts.placement.balancer.leave_alone(name, REMEMBERED_S)
+        self.placement.balancer.leave_alone(name, REMEMBERED_S)
         if answer[0]:
             if name not in self._moved_for:
                 self._group.scheduler.call_later(REMEMBERED_S, lambda: self._moved_for.pop(name))

@@ -446,8 +446,7 @@ async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: Durable
     turn.message.sender = Sender(message.host, message.sender, message.epoch)
     turn.message.level = message.level
     method = activation.cls.method(message.method)
-    if message.min_version:  # for the run that it may start
-        turn.message.options = {MIN_VERSION: message.min_version}
+    turn.message.options = {MIN_VERSION: message.min_version}  # for the run that it may start
     args, kwargs = decode_call(message.body)
     if method.signature is not None:
         args, kwargs = method.signature.read(args, kwargs)

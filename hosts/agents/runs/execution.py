@@ -282,7 +282,7 @@ class RunExecution:
         except UsageError:
             return False
         activation = self.activation
-        need = CodeNeed(run.method, len(args), tuple(kwargs), run.min_version)
+        need = CodeNeed(run.method, len(args), " ".join(kwargs), run.min_version)
         find_code = activation.host.services.find_code
         return activation.cls.lacks(need) is not None and await find_code(activation, need)
 

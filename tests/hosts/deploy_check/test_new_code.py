@@ -3,17 +3,20 @@
 import asyncio
 from contextlib import asynccontextmanager
 
+import aiohttp
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.tasks import retrieve_error
 from quorate.hosts.agents.activation.mailbox import Mailbox
 from quorate.hosts.agents.migration.code_search import CodeSearch
 from quorate.hosts.agents.placement.balancer import Balancer
 from quorate.hosts.model.classes import AgentClass
 from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.client import cluster_support
 from tests.hosts.deploy_check.clusters import deploy, register, running
-from tests.scenarios import FAST, run_scenario
+from tests.scenarios import FAST, run_real, run_scenario
 
 
 class Notes(quorate.Agent):
@@ -84,8 +87,8 @@ class Shop(quorate.Agent):
 
         return await quorate.step("call", call)
 
-    async def stored_tell(self, method, version):
-        getattr(proxy(self.agents, version, delivery="exactly_once").tell, method)()
+    async def stored_tell(self, method, version, **options):
+        getattr(proxy(self.agents, version, delivery="exactly_once", **options).tell, method)()
 
     async def tell_then(self, text):
         proxy(self.agents).tell.note(text)
@@ -244,11 +247,11 @@ async def test_a_mistake_fails_at_once(hosts):
 
 async def test_a_misspelt_stored_tell_becomes_a_dead_letter():
     async with half_deployed() as (_, a):
-        await shop(a).stored_tell("addde", None)
+        await shop(a).stored_tell("addde", None, retry=1)
         await shop(a).tell_then("later")
         await pause(1)
         assert await notes(a) == ["later"]
-        await pause(200)
+        await pause(50)
         assert [letter.method for letter in a.agents.dead_letters()] == ["addde"]
 
 
@@ -274,7 +277,7 @@ async def keeps_order(*, is_pinned, is_stored):
             await shop(a).tell_then("last")
         else:
             stock.tell.note("first")
-            stock.ask.added()
+            stock.ask.added().future.add_done_callback(retrieve_error)
             stock.tell.note("last")
         await pause(5)
         if is_pinned:
@@ -389,7 +392,7 @@ async def test_after_a_rollback_work_waits_visibly_for_its_version(hosts):
         stock = a.agents.get(Old, "stock").options(min_version=2)
         run = await a.runs.start(stock.order(), request_id="order")
         stock.options(delivery="at_least_once").tell.check()
-        await pause(100)
+        await pause(45)
         assert run.status == "suspended"
         assert "min_version=2" in run.describe()["suspended"]
         assert "min_version=2" in (await a.agents.describe("stock"))["waiting_for_code"]
@@ -417,3 +420,26 @@ async def test_the_version_needs_upgraded_hosts():
         for work in ("an ask", "a started run", "a schedule", "a guaranteed tell"):
             with pytest.raises(quorate.NotCommitted, match="min_version= needs a release"):
                 await VERSIONS[f"version of {work}"](a)
+
+
+@pytest.mark.runner(run=run_real)
+async def test_calls_of_clients_and_over_http_reach_the_new_code():
+    async with quorate.Cluster.local(2, **FAST, admin="127.0.0.1:0", timeout_s=30) as cluster:
+        old, new = cluster.hosts.values()
+        for host, cls in ((old, Old), (new, New)):
+            host.agents.register(cls)
+            await host.agents.ready(30)
+        async with quorate.connect(old.admin_address, **cluster_support.PATIENT) as client:
+
+            async def on_old_host(name):
+                await old.agents.start(Old, name, hints={"host": old.id})
+                return client.agents.get(name)
+
+            assert await (await on_old_host("ask")).added() == "new"
+            assert await (await on_old_host("version")).options(min_version=2).check() == "new"
+            stock = (await on_old_host("run")).options(min_version=2)
+            assert await started(client, stock.order()) == "new"
+            await on_old_host("http")
+            url = f"http://{old.admin_address}/v1/agents/http/call"
+            async with aiohttp.request("POST", url, json={"method": "added"}) as response:
+                assert "new" in (await response.json()).values(), await response.text()
