@@ -438,6 +438,7 @@ class Activity(Struct, kw_only=True):
     running: str | UnsetType | None = UNSET
     running_s: float | UnsetType | None = UNSET
     shared_running: int | UnsetType | None = UNSET
+    waiting_for_code: str | UnsetType | None = UNSET
 
 
 class Agent(Activity):

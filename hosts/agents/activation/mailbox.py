@@ -288,8 +288,7 @@ class Mailbox:
 
     def unpark(self) -> None:
         """Put the parked messages back at the front. Some may be parked again."""
-        if self.queue is EMPTY:
-            self.queue = deque[Message]()
+        self.queue = self.queue or deque()
         self._reorder([*self.parked, *self.queue], self._owner.host.now())
         self.parked.clear()
         self._parked_senders = NO_SENDERS

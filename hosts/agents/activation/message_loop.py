@@ -174,7 +174,7 @@ async def _handle_messages(activation: Activation) -> None:
                 message.args, message.kwargs = decode_call(message.body)
             except Exception:  # the turn reports it
                 pass
-        is_usual = method is not None and len(message.args) in method.taken_counts
+        is_usual = method and len(message.args) in method.taken_counts
         may_wait = not is_usual or message.kwargs or message.options or mailbox.parked
         if may_wait and host.parks(activation, message):
             continue

@@ -57,7 +57,7 @@ class CodeSearch:
         self._tasks = TaskSet(self._group.own_loop, "find code")
         self._watched: set[Activation] = set()
         self._moving: set[str] = set()
-        self._moved_for: dict[str, CodeNeed] = {}
+        self._moved_for: dict[str, Any] = {}
         """Agent -> what this host could last serve for it, when its own host could not."""
         self._group.requests.handle(HAS_CODE, self._on_asked)
 
@@ -65,19 +65,19 @@ class CodeSearch:
 
     def parks(self, activation: Activation, message: Message) -> bool:
         """Park a message that needs other code or follows one that does, or return False."""
-        if message.sender is None or activation.anonymous:
+        if not message.sender or activation.anonymous:
             return False
         error = None
         method = activation.cls.methods.get(message.method)
         # A durable method starts its run, which can wait for longer than a message.
         if not (method and method.durable) and NO_CODE not in (message.options or ()):
             error = activation.cls.lacks(_need_of(message))
-        if error is None and activation.mailbox.is_behind_parked(message):
+        if not error and activation.mailbox.is_behind_parked(message):
             error = Timeout(
                 f"agent {activation.name!r}, {message.method}: the call was not started, because "
                 "an earlier message of its sender waits for other code"
             )
-        if error is None:
+        if not error:
             return False
         activation.mailbox.park(message, error)
         if activation not in self._watched:
@@ -114,14 +114,16 @@ class CodeSearch:
 
     async def find(self, activation: Activation, need: CodeNeed) -> bool:
         """Return whether a live host can serve a need, and begin to move the agent if it may."""
-        name, kind = activation.name, activation.record.kind
+        name = activation.name
+        kind = activation.record.kind
         question = [name, kind, need, self._moved_for.get(name, need)]
         hosts = list(filter(self.context.is_up, self._group.versions.peers()))
         answers: list[Any] = await asyncio.gather(
             *(self._group.requests.ask(host, HAS_CODE, question, ANSWER_S) for host in hosts),
             return_exceptions=True,
         )
-        is_offered, unsuitable = False, set(self.parts.hosts.rows)
+        is_offered = False
+        unsuitable = set(self.parts.hosts.rows)
         for host, answer in zip(hosts, answers, strict=True):
             if not isinstance(answer, BaseException):
                 is_offered |= answer[0]
@@ -150,10 +152,9 @@ class CodeSearch:
 
     def _on_asked(self, peer: str, args: list[Any], reply: Reply) -> None:
         """Answer whether this host can serve an agent's present need, and its earlier one."""
-        name, kind, *encoded = args
-        needs = list(map(CodeNeed._make, encoded))
+        name, kind, *needs = args
         cls = self.parts.classes.get(kind)
-        answer = [cls is not None and not cls.lacks(need) for need in needs]
+        answer = [cls is not None and not cls.lacks(CodeNeed(*need)) for need in needs]
         self.placement.balancer.leave_alone(name, REMEMBERED_S)
         if answer[0]:
             if name not in self._moved_for:

@@ -431,7 +431,8 @@ def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessag
     stand_in.args, stand_in.kwargs = decode_call(stored.body)
 
     async def resume(_: AgentHooks) -> None:
-        if NO_CODE in (stand_in.options or ()):
+        assert stand_in.options is not None
+        if NO_CODE in stand_in.options:
             delivery.has_no_code = True
         else:  # the next message must not pass it as one that is being retried
             delivery.undelivered = 0

@@ -283,8 +283,9 @@ class RunExecution:
             return False
         activation = self.activation
         need = CodeNeed(run.method, len(args), " ".join(kwargs), run.min_version)
-        find_code = activation.host.services.find_code
-        return activation.cls.lacks(need) is not None and await find_code(activation, need)
+        if not activation.cls.lacks(need):
+            return False
+        return await activation.host.services.find_code(activation, need)
 
     def _is_new(self, run: RunRow) -> bool:
         if run.min_version > self.activation.cls.cls.version:
