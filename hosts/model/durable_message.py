@@ -46,7 +46,7 @@ class DurableMessage(NamedTuple):
     carried: Carried = None
     on: str = ""
     """The qualified names in `Retry.on`, separated by spaces. Empty: every error is retried."""
-    min_version: int = 0
+    min_version: int = 0  # tidy-ok: a version has no unit
     """The lowest version of the agent's class that may handle it."""
 
     def retried(self, retry: Retry) -> DurableMessage:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import NotCommitted, UsageError
-from quorate.core.machine.commands import MIN_VERSION_OPTION_VERSION
+from quorate.core.machine.commands import CLASS_REQUIREMENT_VERSION
 from quorate.core.retry import retry_of
 from quorate.hosts.model.message import MIN_VERSION
 
@@ -55,7 +55,7 @@ def _version(value: Any) -> int:
 def min_version_in(options: Mapping[str, Any], group: Group) -> int:
     """Return a call's `min_version`, or 0. Raises `NotCommitted` if a member would ignore it."""
     version = options.get(MIN_VERSION, 0)
-    if version and (remedy := group.versions.why_not(MIN_VERSION_OPTION_VERSION)):
+    if version and (remedy := group.versions.why_not(CLASS_REQUIREMENT_VERSION)):
         raise NotCommitted(
             f"min_version= needs a release that supports it on every member: {remedy}"
         )

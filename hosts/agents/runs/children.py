@@ -87,7 +87,7 @@ class Child(NamedTuple):
     independent: bool = False
     kind: str = ""
     """See `ProxyTypeInfo.kind`."""
-    min_version: int = 0
+    min_version: int = 0  # tidy-ok: a version has no unit
 
 
 class Tell(NamedTuple):

@@ -46,7 +46,7 @@ class ScheduleRow(NamedTuple):
     """How many times started no run, because of a pause or of `overlap=False`."""
     skipped_ms: int = 0
     """The last of these times, by the wall clock."""
-    min_version: int = 0
+    min_version: int = 0  # tidy-ok: a version has no unit
     """See `RunRow.min_version`."""
 
 

@@ -1,9 +1,10 @@
 """Work that needs a new method, parameter or version waits for it, or its agent moves there."""
 
 import asyncio
+import json
+import urllib.request
 from contextlib import asynccontextmanager
 
-import aiohttp
 import pytest
 
 import quorate
@@ -422,6 +423,14 @@ async def test_the_version_needs_upgraded_hosts():
                 await VERSIONS[f"version of {work}"](a)
 
 
+def post(url, body):
+    headers = {"Content-Type": "application/json"}
+    request = urllib.request.Request(url, json.dumps(body).encode(), headers)
+    without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with without_proxy.open(request, timeout=30) as response:
+        return json.load(response)
+
+
 @pytest.mark.runner(run=run_real)
 async def test_calls_of_clients_and_over_http_reach_the_new_code():
     async with quorate.Cluster.local(2, **FAST, admin="127.0.0.1:0", timeout_s=30) as cluster:
@@ -441,5 +450,4 @@ async def test_calls_of_clients_and_over_http_reach_the_new_code():
             assert await started(client, stock.order()) == "new"
             await on_old_host("http")
             url = f"http://{old.admin_address}/v1/agents/http/call"
-            async with aiohttp.request("POST", url, json={"method": "added"}) as response:
-                assert "new" in (await response.json()).values(), await response.text()
+            assert "new" in (await asyncio.to_thread(post, url, {"method": "added"})).values()
