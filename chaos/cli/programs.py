@@ -14,7 +14,7 @@ from multiprocessing import get_context
 
 from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
 from quorate.chaos.virtual.programs.checker import PROMISES
-from quorate.chaos.virtual.programs.generate import CONCURRENCY, FEATURES
+from quorate.chaos.virtual.programs.generate import ADDED_FEATURES, CONCURRENCY, FEATURES
 from quorate.chaos.virtual.programs.simulation import (
     BATCH,
     CLUSTER_FEATURES,
@@ -71,7 +71,7 @@ def _options(args: argparse.Namespace) -> Options:
             f"unknown injected bug {args.plant!r}: choose from {sorted(PROGRAM_MUTANTS)}"
         )
     without = {name for name in args.without.split(",") if name}
-    known = ("concurrency", "calls", *FEATURES, *CLUSTER_FEATURES)
+    known = ("concurrency", "calls", *FEATURES, *ADDED_FEATURES, *CLUSTER_FEATURES)
     if unknown := sorted(without.difference(known)):
         raise UsageError(f"unknown feature {unknown[0]!r}: choose from {', '.join(known)}")
     if "concurrency" in without:

@@ -14,6 +14,7 @@ from quorate.chaos.mutants.mutant import NO_SUBJECT, Mutant
 from quorate.core import codec
 from quorate.hosts.agents.runs import call_scopes, child_links, children, compensation, retention
 from quorate.hosts.agents.runs.call_scopes import BodyScope
+from quorate.hosts.agents.runs.doubtful_steps import DoubtfulSteps
 from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.body import Body
@@ -94,6 +95,17 @@ def undo_only_seen_results(fail: Bug, running: RunExecution, body: Body, run: An
 def undo_oldest_first(steps_to_undo: Bug, *args: Any) -> list[str]:
     """Steps are undone in the order in which they were done."""
     return steps_to_undo(*args)[::-1]
+
+
+@_replaces(DoubtfulSteps, "_report", "interrupted-step-not-reported", "doubts")
+async def interrupted_step_not_reported(*_: Any) -> None:
+    """Nothing says that a cancelled step may have had an effect."""
+
+
+@_replaces(RunExecution, "rests_until", "lock-holder-unloaded", "locks")
+def lock_holder_unloaded(_: Bug, running: RunExecution, _idle_s: float) -> int | None:
+    """A run is unloaded inside the block of a lock."""
+    return running.waits_until_ms()
 
 
 @_replaces(Journal, "request_id", "same-key-after-undo", "keys")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import combinations, pairwise
@@ -27,6 +28,8 @@ PROMISES = {
     "patches": "a run never starts both branches of a patch",
     "warnings": "changed arguments of a step cause one warning, and nothing else does",
     "undo": "a finished step is undone once, last first, if and only if the run does not succeed",
+    "doubts": "the effect of a step with an undo is undone or reported, and no report is false",
+    "locks": "a run that has asked for a cluster lock stays in memory, and gets one warning",
     "keys": "an idempotency key is stable across attempts, and new after an undo",
     "children": "a child starts once, and is cancelled and retried with its parent unless detached",
     "calls": "an `exactly_once` call, `run.send` or `host.runs.start` takes effect once",
@@ -38,6 +41,8 @@ PROMISES = {
     "ends": "every run ends",
     "hosts": "no host stops itself or leaves an exception unhandled",
 }
+DOUBT = re.compile(r"step '(\w+)' [^;]* request '(.*?)'")
+"""Finds the label and the idempotency key of each step that a warning reports as not undone."""
 OWN_ENDS = ("returned", "raised")
 EARLY_S = 0.003
 """Deadlines are stored in whole milliseconds."""
@@ -67,6 +72,9 @@ def check(history: History, faults: Sequence[Fault]) -> list[Violation]:
         ("warnings", _warnings(history)),
         ("undo", _undone(history)),
         ("undo", _undo_order(history)),
+        ("doubts", _unreported_effects(history)),
+        ("doubts", _false_reports(history, faults)),
+        ("locks", _locks(history, faults)),
         ("keys", _keys(history)),
         ("children", _children(history)),
         ("calls", _calls(history)),
@@ -174,6 +182,19 @@ def _warnings(history: History) -> Iterator[str]:
     is_random = any(step.random_argument for step in history.steps.values())
     if history.warnings > history.program.rounds * is_random:
         yield f"changed arguments were reported {history.warnings} times"
+
+
+def _locks(history: History, faults: Sequence[Fault]) -> Iterator[str]:
+    for one, following in pairwise(history.executions):
+        has_left = one.has_lock and not one.outcome and one.era == following.era
+        if has_left and not _disturbed(faults, one.began_at, following.began_at):
+            yield f"#{one.number} had asked for a lock, but left memory without a fault"
+    if history.lock_warnings > history.program.rounds:
+        yield f"the lock was reported {history.lock_warnings} times"
+    for ending in history.endings:
+        has_lock = history.executions[-1].has_lock if ending.status == "done" else False
+        if has_lock and "key=" not in ending.warning:
+            yield "the run's warning does not name its lock"
 
 
 def _drained(history: History, execution: Execution) -> bool:
@@ -419,6 +440,33 @@ def _undone(history: History) -> Iterator[str]:
     for result in history.results:
         if any(one.token == result.token and one.era < result.era for one in undos):
             yield f"after retry(), the body got {result.token}, which had been undone"
+
+
+def _unreported_effects(history: History) -> Iterator[str]:
+    """An attempt has had an effect unless it raised or was rolled back. Attempts with the same
+    idempotency key have one effect."""
+    for ending in history.endings:
+        undone = {
+            history.attempt_of(token).key
+            for token, tick in _undone_at(history).items()
+            if tick < ending.tick
+        }
+        for one in history.attempts:
+            has_effect = not (one.undoes or one.step.own or one.raised_at) and one.era <= ending.era
+            is_final = ending.status == "done" or _continued(history, one.round, ending)
+            is_named = one.step.label in ending.not_undone or repr(one.step.label) in ending.warning
+            if one.step.undo and has_effect and not (is_final or is_named or one.key in undone):
+                yield f"{one.token} may have had an effect, but is neither undone nor reported"
+
+
+def _false_reports(history: History, faults: Sequence[Fault]) -> Iterator[str]:
+    for ending in history.endings:
+        for label, key in DOUBT.findall(ending.warning):
+            tokens = {one.token for one in history.attempts if one.key == key}
+            if tokens.intersection(ending.listed):
+                yield f"the warning names {label}, which has a result"
+            if not tokens and not _disturbed(faults, history.log[0][0], history.now):
+                yield f"the warning names {label}, which never began"
 
 
 def _undo_order(history: History) -> Iterator[str]:

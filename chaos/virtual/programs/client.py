@@ -163,8 +163,14 @@ class Client:
         history = self._history
         if self._program.cancel is None or history.era:
             return
-        waits, seconds = self._program.cancel
-        await self._until(lambda: self._ended or len(history.waits) > waits)
+        wait, seconds = self._program.cancel
+
+        def has_begun() -> bool:
+            if isinstance(wait, int):
+                return len(history.waits) > wait
+            return (0, 0, wait) in history.waits
+
+        await self._until(lambda: self._ended or has_begun())
         await self._until(lambda: self._ended, seconds)
         if self._ended:
             return
@@ -231,7 +237,9 @@ class Client:
             ending.written = await host.agents.get(Runner, history.agent).entries(f"written/{seed}")
             await host.kv.get(self._id)
             ending.children = {id_: _status(host, id_) for id_ in history.children}
-            steps = host.runs.get(self._id).watch()
+            run = host.runs.get(self._id)
+            ending.warning, ending.not_undone = run.describe()["warning"] or "", run.not_undone()
+            steps = run.watch()
             ending.listed = [one.value async for one in steps if isinstance(one.value, str)]
 
         seed, self.doing = self._program.seed, "reading the agent's state and watch()"

@@ -70,6 +70,10 @@ FEATURES: dict[str, float] = {
     "random-arguments": 0.15,
 }
 """Each feature, and the share of programs that may use it."""
+ADDED_FEATURES = ("clock-waits", "cluster-locks", "step-cancels", "finishing-steps")
+"""A separate generator draws these, so they do not change the rest of a seed's program."""
+ADDED_SHARE = 0.35
+PASSED_S = -0.5
 
 SHORT_S = (0.0, 0.01, 0.05, 0.05, 0.1, 0.1, 0.1, 0.2, 0.3)
 NEAR_TIE_S = (0.0001, 0.001, 0.003, 0.008)
@@ -82,7 +86,7 @@ BODY_CALLS = (*STEP_CALLS, "run.send")
 
 
 def generate(seed: int, without: Collection[str] = ()) -> Program:
-    """Return the program of a seed. `without` names `FEATURES` to omit, or `calls`."""
+    """Return the program of a seed. `without` names features to omit, or `calls`."""
     return _Generator(seed, without).program()
 
 
@@ -98,6 +102,9 @@ class _Generator:
         # With a separate generator, the calls do not change the rest of a seed's program.
         self._call_rng = random.Random(f"calls {seed}")
         self._call_share = 0 if "calls" in without else self._call_rng.choice((0, 0, 0, 0.4))
+        self._added_rng = random.Random(f"added {seed}")
+        added = {name for name in ADDED_FEATURES if self._added_rng.random() < ADDED_SHARE}
+        self._features |= added.difference(without)
         self._numbers = count(1)
         self._room = rng.choice((4, 8, 12, 20))
         """Statements that may still be added before nesting stops."""
@@ -105,6 +112,9 @@ class _Generator:
     def program(self) -> Program:
         rng = self._rng
         body = tuple(self._node(0, io=True) for _ in range(rng.randint(2, 4)))
+        if self._adds("cluster-locks", 0.6):
+            start, end = sorted(self._added_rng.sample(range(len(body) + 1), 2))
+            body = (*body[:start], RealIo("lock", "lock", body[start:end]), *body[end:])
         if self._uses("swallow-cancel") and self._uses("cancel"):
             body = (Try(self._label("try"), "except_cancelled", body[:-1], ()), body[-1])
         if self._uses("failures", 0.3):
@@ -113,7 +123,7 @@ class _Generator:
         nodes = list(walk(body))
         names = sorted({node.name for node in nodes if isinstance(node, Receive)})
         waits = sum(isinstance(node, Step | Sleep | Receive) for node in nodes)
-        return Program(
+        program = Program(
             self._seed,
             body,
             rounds=rng.randint(2, 3) if self._uses("continue-as-new") else 1,
@@ -125,6 +135,17 @@ class _Generator:
             cancel=(rng.randint(0, waits), self._seconds(0.7)) if self._uses("cancel") else None,
             retries=rng.randint(1, 2) if self._uses("retry") else 0,
         )
+        steps = [node for node in nodes if isinstance(node, Step)]
+        if steps and self._adds("step-cancels", 0.7):
+            step = self._added_rng.choice(steps)
+            return replace(program, cancel=(step.label, step.seconds / 2))
+        return program
+
+    def _adds(self, feature: str, share: float) -> bool:
+        return feature in self._features and self._added_rng.random() < share
+
+    def _due_in(self, seconds: float) -> float:
+        return PASSED_S if self._adds("clock-waits", 0.2) else seconds
 
     def _uses(self, feature: str, share: float = 1.0) -> bool:
         return feature in self._features and self._rng.random() < share
@@ -184,7 +205,7 @@ class _Generator:
             any_wait = kind == "as_completed" or self._uses("bare-waits")
             for at, branch in enumerate(branches):
                 first = self._wait() if any_wait else self._step()
-                if isinstance(first, Sleep) and not first.seconds:
+                if isinstance(first, Sleep) and first.seconds <= 0:
                     first = replace(first, seconds=0.05)
                 branches[at] = (first, *branch[1:])
         timed = kind == "wait_all" or (kind == "wait_first" and rng.random() < 0.3)
@@ -202,11 +223,13 @@ class _Generator:
         return tuple(step() for _ in range(self._rng.randint(1, 2)))
 
     def _wait(self) -> Step | Sleep | Receive:
+        from_clock = self._adds("clock-waits", 0.8)
         if self._uses("receive", 0.25):
-            timeout_s = self._seconds() if self._rng.random() < 0.5 else None
-            return Receive(self._label("r"), self._rng.choice(("a", "a", "b")), timeout_s)
+            timeout_s = self._due_in(self._seconds()) if self._rng.random() < 0.5 else None
+            name = self._rng.choice(("a", "a", "b"))
+            return Receive(self._label("r"), name, timeout_s, from_clock)
         if self._uses("sleep", 0.18):
-            return Sleep(self._label("z"), self._seconds(), durable=True)
+            return Sleep(self._label("z"), self._due_in(self._seconds()), True, from_clock)
         if self._uses("asyncio-sleep", 0.18):
             return Sleep(self._label("z"), self._seconds(), durable=False)
         step = self._step()
@@ -228,6 +251,10 @@ class _Generator:
         if not own and self._uses("children", 0.4):
             return replace(step, child=rng.choice(("await", "await", "start", "detach")))
         step = replace(step, random_argument=self._uses("random-arguments", 0.5))
+        if self._adds("finishing-steps", 0.5):
+            step = replace(step, on_cancel="finish")
+        if self._adds("step-cancels", 0.1):
+            step = replace(step, timeout_s=step.seconds / 2 or None)
         if self._uses("undo", 0.55):
             step = replace(step, undo=rng.choice(UNDO_KINDS))
             if self._uses("failed-undo"):

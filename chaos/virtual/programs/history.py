@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -49,6 +49,8 @@ class Execution:
     """The class name of the error that it raised."""
     ended_at: float = 0.0
     saw_cancel: bool = False
+    has_lock: bool = False
+    """Whether it has asked for a cluster lock."""
 
 
 @dataclass(slots=True)
@@ -112,6 +114,8 @@ class Ending:
     status: str
     answer: object
     error: str
+    warning: str = ""
+    not_undone: Sequence[str] = ()
     listed: list[str] = field(default_factory=list[str])
     """The results that `watch()` lists."""
     children: dict[str, str] = field(default_factory=dict[str, str])
@@ -157,6 +161,7 @@ class History:
         self.undo_repaired = False
         self.warnings = 0
         """How often the log has reported changed arguments."""
+        self.lock_warnings = 0
         self.endings: list[Ending] = []
         self.violations: list[Violation] = []
         """Those that are evident when they happen. The checker finds the others."""

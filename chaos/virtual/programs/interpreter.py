@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
+from math import inf
 from typing import Any, ClassVar
 
 import quorate
@@ -110,20 +111,25 @@ class Interpreter(Recorder):
                 await (self._child if node.child else self._step)(task, node)
                 if node.body_call:
                     entry = f"{node.label}-call{self._execution.round}"
-                    with self._waiting(task, entry, float("inf")):
+                    with self._waiting(task, entry, inf):
                         await make_call(self._history, node.body_call, entry)
                     self._history.calls.add(entry)
                     self._observe(task, f"{entry} returned")
-            case Sleep(label, seconds, durable):
+            case Sleep(label, seconds, durable, from_clock):
                 with self._waiting(task, label, seconds, durable=durable) as wait:
-                    await (quorate.sleep(seconds) if durable else asyncio.sleep(seconds))
+                    left_s = seconds - self._waited_s(label) * from_clock
+                    await (quorate.sleep if durable else asyncio.sleep)(left_s)
                     wait.expired = True
                 self._observe(task, f"{label} slept")
-            case Receive(label, name, timeout_s):
+            case Receive(label, name, timeout_s, from_clock):
                 self._ask_for(name, label)
+                if from_clock and timeout_s is not None:
+                    timeout_s -= self._waited_s(label)
                 await self._receive(task, label, name, timeout_s)
+            case RealIo(kind="lock"):
+                await self._locked(task, node)
             case RealIo():
-                with self._waiting(task, node.label, float("inf"), is_io=True):
+                with self._waiting(task, node.label, inf, is_io=True):
                     await self._real_io(node)
             case Raise(label):
                 raise PlannedError(label)
@@ -162,6 +168,7 @@ class Interpreter(Recorder):
                 retry=retry if step.tries > 1 else None,
                 timeout=step.timeout_s,
                 undo=undos.get(step.undo),
+                on_cancel=step.on_cancel,
             )
         self._result(step, token)
         self._observe(task, f"{step.label} = {token}")
@@ -170,11 +177,31 @@ class Interpreter(Recorder):
         proxy: Any = self._agent.me.options(detached=step.child == "detach")
         call = proxy.child(self._history.program.seed, self._execution.round, step.label)
         runs, token = self._agent.agents.runs, None
-        with self._waiting(task, step.label, float("inf")):
+        with self._waiting(task, step.label, inf):
             run = call if step.child == "await" else await runs.start(call)
             if step.child != "detach":
                 self._result(step, token := await run)
         self._observe(task, f"{step.label} = {token}")
+
+    def _waited_s(self, label: str) -> float:
+        """Return the time since the run first reached a wait."""
+        wait = self._history.waits.get((0, self._execution.round, label))
+        return self._history.now - wait.begun_at[0] if wait else 0.0
+
+    async def _locked(self, task: Task, node: RealIo) -> None:
+        # No fault may change what the body does. So the lease outlasts every fault, and no
+        # execution waits for the lock of one that has crashed.
+        execution = self._execution
+        name = f"lock-{self._history.program.seed}-{execution.number}"
+        execution.has_lock = not execution.closed
+        stack = AsyncExitStack()
+        with self._waiting(task, "lock", inf, is_io=True), suppress(Unavailable):
+            await stack.enter_async_context(execution.machine.live_host.lock(name, ttl=DAY_S))
+        try:
+            await self._block(task, node.body)
+        finally:
+            with self._waiting(task, "unlock", inf, is_io=True):
+                await stack.aclose()
 
     def _ask_for(self, name: str, label: str) -> None:
         if not self._execution.closed:
@@ -182,7 +209,7 @@ class Interpreter(Recorder):
 
     async def _receive(self, task: Task, label: str, name: str, timeout_s: float | None) -> bool:
         """Return whether a message arrived in time."""
-        seconds = float("inf") if timeout_s is None else timeout_s
+        seconds = inf if timeout_s is None else timeout_s
         number: int | None = None
         with self._waiting(task, label, seconds, durable=True) as wait:
             try:
@@ -257,7 +284,7 @@ class Interpreter(Recorder):
         seconds = node.seconds - elapsed_s * node.from_start
         exposed, task.exposed, outcome = task.exposed, True, "timed out"
         try:
-            with self._waiting(task, node.label, node.seconds if prompt else float("inf")) as wait:
+            with self._waiting(task, node.label, node.seconds if prompt else inf) as wait:
                 try:
                     if node.kind == "wait_for":
                         inner = self._block(task.child(node.label), node.body)
@@ -314,7 +341,7 @@ class Interpreter(Recorder):
 
     async def _wait(self, task: Task, node: Parallel, tasks: list[asyncio.Task[int]]) -> object:
         when = asyncio.FIRST_COMPLETED if node.kind == "wait_first" else asyncio.ALL_COMPLETED
-        seconds = float("inf") if node.timeout_s is None else node.timeout_s
+        seconds = inf if node.timeout_s is None else node.timeout_s
         try:
             with self._waiting(task, node.label, seconds) as wait:
                 done, rest = await asyncio.wait(tasks, timeout=node.timeout_s, return_when=when)

@@ -24,6 +24,7 @@ CLAUSES = {
     "except_cancelled": "except CancelledError:",
     "finally": "finally:",
 }
+DURATIONS = {False: "{:g}", True: "due_in({:g}) - now"}
 JOINS = {
     "gather": "await gather({calls})",
     "gather_all": "await gather({calls}, return_exceptions=True)",
@@ -54,8 +55,8 @@ def listing(program: Program) -> list[str]:
             f"after {sender.delays_s} s."
         )
     if program.cancel is not None:
-        waits, seconds = program.cancel
-        lines.append(f"# It cancels the run {seconds:g} s after the body has begun {waits} waits.")
+        wait, seconds = program.cancel
+        lines.append(f"# It cancels the run {seconds:g} s after the body has begun wait {wait!r}.")
     if program.retries:
         lines.append(f"# It calls retry() up to {program.retries} times.")
     return lines
@@ -70,11 +71,16 @@ def _node(node: Node) -> list[str]:
         case Step():
             calls = f"  # calls {node.call or 'nothing'}, then {node.body_call or 'nothing'}"
             return [_step(node) + (calls if node.call or node.body_call else "")]
-        case Sleep(label, seconds, durable):
-            return [f"await {'quorate' if durable else 'asyncio'}.sleep({seconds:g})  # {label}"]
-        case Receive(label, name, timeout_s):
-            timeout = "" if timeout_s is None else f", timeout={timeout_s:g}"
+        case Sleep(label, seconds, durable, from_clock):
+            duration = DURATIONS[from_clock].format(seconds)
+            return [f"await {'quorate' if durable else 'asyncio'}.sleep({duration})  # {label}"]
+        case Receive(label, name, timeout_s, from_clock):
+            timeout = (
+                "" if timeout_s is None else ", timeout=" + DURATIONS[from_clock].format(timeout_s)
+            )
             return [f"await receive({name!r}{timeout})  # {label}"]
+        case RealIo(kind="lock"):
+            return ["async with host.lock():", *_block(node.body)]
         case RealIo(label, kind):
             return [f"await real_io({kind!r})  # {label}"]
         case Patch(label, old, new, since):
@@ -112,6 +118,8 @@ def _step(step: Step) -> str:
         words.append(f"undo={step.undo}")
     if step.undo_failures:
         words.append(f"undo_fails={_times(step.undo_failures)}")
+    if step.on_cancel == "finish":
+        words.append("on_cancel='finish'")
     call = f"step({', '.join(words)})"
     return f"{step.child} child({call})" if step.child else f"await {call}"
 

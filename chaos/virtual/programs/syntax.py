@@ -51,33 +51,39 @@ class Step:
     """The kind of call that each attempt makes: see `calls.make_call`."""
     body_call: str = ""
     """The kind of call that the body makes after the step."""
+    on_cancel: Literal["stop", "finish"] = "stop"
 
 
 @dataclass(frozen=True, slots=True)
 class Sleep:
-    """`quorate.sleep` if `durable`, otherwise `asyncio.sleep`."""
+    """`quorate.sleep` if `durable`, otherwise `asyncio.sleep`. If `from_clock`, it is given
+    `due - now`, where `due` is `seconds` after the run first got there."""
 
     label: str
     seconds: float
     durable: bool
+    from_clock: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Receive:
-    """`quorate.receive`. Its timeout is caught."""
+    """`quorate.receive`. Its timeout is caught. `from_clock`: see `Sleep`."""
 
     label: str
     name: str
     timeout_s: float | None
+    from_clock: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class RealIo:
     """I/O outside any step, which takes a different time in each execution. A `gate` is an event of
-    the application, which is set after a long time and awaited under a timeout of a day."""
+    the application, which is set after a long time and awaited under a timeout of a day. A `lock`
+    is a cluster lock, which is held around `body`."""
 
     label: str
-    kind: Literal["state", "socket", "gate"]
+    kind: Literal["state", "socket", "gate", "lock"]
+    body: Block = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,15 +165,16 @@ class Program:
     """A body and its client.
 
     The body runs `rounds` times, joined by `continue_as_new`. `cancel` is `(n, seconds)`: the
-    client cancels the run that long after the body has begun its n-th wait. `retries`: how often
-    the client calls `retry()` on a run that failed or was cancelled."""
+    client cancels the run that long after the body has begun its n-th wait, or the step with
+    the label n. `retries`: how often the client calls `retry()` on a run that failed or was
+    cancelled."""
 
     seed: int
     body: Block
     rounds: int = 1
     senders: tuple[Sender, ...] = ()
     delay_s: float = 0.0
-    cancel: tuple[int, float] | None = None
+    cancel: tuple[int | str, float] | None = None
     retries: int = 0
 
 
@@ -182,7 +189,7 @@ def walk(block: Block) -> Iterator[Node]:
                 yield from (node.old, node.new)
             case Try():
                 yield from walk(node.body + node.handler)
-            case Deadline():
+            case Deadline() | RealIo():
                 yield from walk(node.body)
             case Parallel():
                 for branch in node.branches:

@@ -12,7 +12,7 @@ from quorate.chaos.cli.main import main
 from quorate.chaos.mutants.catalogue import PROGRAM_MUTANTS
 from quorate.chaos.virtual.programs import simulation
 from quorate.chaos.virtual.programs.checker import PROMISES
-from quorate.chaos.virtual.programs.generate import BODY_CALLS, STEP_CALLS, generate
+from quorate.chaos.virtual.programs.generate import ADDED_FEATURES, BODY_CALLS, STEP_CALLS, generate
 from quorate.chaos.virtual.programs.printer import listing
 from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
 from quorate.hosts.agents.runs import step_runner
@@ -21,7 +21,7 @@ SOAK = bool(os.environ.get("QUORATE_SOAK"))
 FIRST_BATCHES = range(0, 100, 4 if SOAK else 20)
 SMALL_BATCH = 10
 SEEDS_PER_MUTANT_MAX = 1000
-LATER_FEATURES = frozenset({"calls", "retention"})
+LATER_FEATURES = frozenset({"calls", "retention", *ADDED_FEATURES})
 FIRST_SEEDS = {
     "last-step-forgotten": 10,
     "results-as-asked": 10,
@@ -42,6 +42,7 @@ FIRST_SEEDS = {
     "continuation-never-starts": 60,
     "new-ask-id-at-each-replay": 110,
     "unanswered-put-not-repeated": 320,
+    "lock-holder-unloaded": 130,
 }
 """The first seed of a small batch that is known to find the bug, unless that is 0."""
 LATER_MUTANTS = {
@@ -49,7 +50,9 @@ LATER_MUTANTS = {
     "new-ask-id-at-each-replay": 1,
     "unanswered-put-not-repeated": 3,
 }
-"""The bugs that need `LATER_FEATURES`, with their number of hosts."""
+"""The bugs that need calls or retention, with their number of hosts."""
+CALM_MUTANTS = ("interrupted-step-not-reported", "lock-holder-unloaded")
+"""The bugs that need `ADDED_FEATURES`. They must be found without faults."""
 
 
 def test_the_quick_batches_cover_one_three_and_five_hosts():
@@ -108,7 +111,9 @@ def test_every_promise_has_an_injected_bug():
 @pytest.mark.parametrize("plant", PROGRAM_MUTANTS)
 def test_the_injected_bug_is_found(plant, monkeypatch):
     monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)  # the search stops sooner
-    without = frozenset() if plant in LATER_MUTANTS else LATER_FEATURES
+    without = frozenset(ADDED_FEATURES) if plant in LATER_MUTANTS else LATER_FEATURES
+    if plant in CALM_MUTANTS:
+        without = frozenset({"faults"})
     options = Options(without, plant, hosts=LATER_MUTANTS.get(plant, 1))
     promise = PROGRAM_MUTANTS[plant].promise
     first, batches = FIRST_SEEDS.get(plant, 0) // SMALL_BATCH, SEEDS_PER_MUTANT_MAX // SMALL_BATCH
@@ -139,6 +144,7 @@ def test_the_generator_uses_every_construct():
         *("quorate.sleep", "receive(", "finally", "except Exception", "except CancelledError"),
         *("self.write", "undo=closure", "undo_fails", "Retry(", "real_io(", "delay="),
         *("patched(", "continue_as_new", "cancels the run", "retry()"),
+        *("sleep(due_in(", "timeout=due_in(", "due_in(-", "host.lock", "on_cancel=", "wait 's"),
         *(f"then {kind}" for kind in BODY_CALLS),
         *(f"calls {kind}," for kind in STEP_CALLS),
     )
