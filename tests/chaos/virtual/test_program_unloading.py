@@ -43,7 +43,7 @@ VARYING_NAMES = re.compile(r"lock-[-\d]+|\.[\da-f]{15}")
 """The names of locks, and the IDs of children."""
 TURNS_S = (0.2, 0.8)
 TIE_S = 0.15
-EXCUSED_SHARE_MAX = 0.05
+EXCUSED_SHARE = 0.05
 
 
 def spaced(node, rng):
@@ -192,7 +192,7 @@ def test_a_program_does_the_same_if_it_is_unloaded_at_every_wait():
     print(dict(counts))
     assert not reports, f"{len(reports)} reports; the shortest:\n{min(reports, key=len)}"
     assert counts["replays if unloaded"] > counts["replays in memory"] + counts["same"]
-    assert counts["excused"] <= EXCUSED_SHARE_MAX * counts["same"]
+    assert counts["excused"] <= EXCUSED_SHARE * counts["same"]
 
 
 def wakes_late(look_up, runs, name, id_):
@@ -210,9 +210,8 @@ def ignores_on_cancel(interrupt, job, **options):
     interrupt(job, **options)
 
 
-async def reports_unbegun_step(report_unfinished, doubts, undos):
-    doubts.interrupted = undos
-    await report_unfinished(doubts, undos)
+def reports_unbegun_step(*_):
+    return "was interrupted"
 
 
 def keeps_warning_after_result(outdated_by, journal, name, row):
@@ -233,10 +232,10 @@ BUGS = [
     (LocalRuns, "_due", wakes_late, "in memory, but", 4),
     (steps, "_check_wait", refuses_passed_time, "raised UsageError", 0),
     (RunningStep, "interrupt", ignores_on_cancel, "not allowed to finish", 0),
-    (DoubtfulSteps, "report_unfinished", reports_unbegun_step, "which never began", 7),
+    (DoubtfulSteps, "inherited", reports_unbegun_step, "which never began", 7),
     (Journal, "outdated_by", keeps_warning_after_result, "which has a result", 16),
     (Body, "_on_claim", omits_lock_warning, "does not name its lock", 1),
-    (Body, "_on_claim", repeats_lock_warning, "the lock was reported", 0),
+    (Body, "_on_claim", repeats_lock_warning, "the lock was reported", 6),
 ]
 """What is replaced, the bug, its symptom, and a small batch that is known to show it."""
 SMALL_BATCH = 5
