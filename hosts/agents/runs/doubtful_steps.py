@@ -2,16 +2,18 @@
 
 An undo needs a result, so nothing takes such an effect back. Each step is reported once, in the
 run's `warning` and in `quorate.failures`. The commit of a later result deletes the warning.
+
+A crash leaves no trace of an attempt, so a row is committed before each attempt of such a step.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, Protocol
 
 from quorate.core import codec
 from quorate.hosts.agents.runs.child_links import links_of
-from quorate.hosts.agents.runs.rows import RUNS, STEP_WARNING, read_run
+from quorate.hosts.agents.runs.rows import ATTEMPT, RUNS, STEP_WARNING, read_run
 from quorate.hosts.model.durable import is_proxy_method
 
 if TYPE_CHECKING:
@@ -22,8 +24,8 @@ if TYPE_CHECKING:
 INTERRUPTED: Final = "was interrupted"
 
 
-class EndedStep(Protocol):
-    """The part of `step_runner.RunningStep` that a report uses."""
+class Step(Protocol):
+    """The part of `step_runner.RunningStep` that this module uses."""
 
     name: str
     call: StepCall
@@ -36,15 +38,22 @@ class DoubtfulSteps:
 
     def __init__(self, group: Group, journal: Journal) -> None:
         self._group, self._journal = group, journal
-        self.interrupted: Container[str] = ()
-        """The steps that may have been running when the agent's last host was lost."""
 
     def inherited(self, name: str) -> str:
         """Return the doubt that earlier executions have left about a step, or ""."""
-        attempts = self._journal.failed_rows.get(name)
-        return (attempts and attempts.note) or (INTERRUPTED if name in self.interrupted else "")
+        return INTERRUPTED if ATTEMPT + name in self._journal.steps else ""
 
-    async def report(self, step: EndedStep) -> None:
+    async def before_attempt(self, step: Step) -> None:
+        """Record that a step may have an effect from now on."""
+        if step.call.undo is not None and not self.inherited(step.name):
+            await self._journal.keep_step(ATTEMPT + step.name, self._journal.plain_row())
+
+    async def after_attempt(self, step: Step) -> None:
+        """Erase that record after an attempt without a result, unless the step is in doubt."""
+        if self.inherited(step.name) and not step.doubt:
+            await self._journal.erase_step(ATTEMPT + step.name)
+
+    async def report(self, step: Step) -> None:
         """Report a step that has ended without a result, if it is in doubt."""
         if step.call.undo is not None and not step.awaits_child:
             await self._report(step.name, step.doubt)
@@ -52,17 +61,21 @@ class DoubtfulSteps:
     async def report_unfinished(self, undos: Mapping[str, StepCall]) -> None:
         """When a run ends, report the steps that it did not resume, or whose children remain."""
         machine, rows = self._group.machine, self._journal.steps
-        unfinished = [name for name in undos if name not in rows or not rows[name].value]
-        links = links_of(machine, self._journal.id) if unfinished else ()
-        children = {link.step: link.child for _, link in links}
-        for name in unfinished:
-            if name in children and is_proxy_method(undos[name].fn):
-                record = machine.kv_get(children[name], RUNS)
-                child = record and read_run(record.value)
-                if child and child.error is None and not child.cancelled:  # it undoes nothing
-                    await self._report(name, f"ended before its child run {children[name]!r}")
-            elif name not in rows:
-                await self._report(name, self.inherited(name))
+        calls = {
+            name
+            for name, call in undos.items()
+            if is_proxy_method(call.fn) and not (name in rows and rows[name].value)
+        }
+        links = links_of(machine, self._journal.id) if calls else ()
+        children = {link.step: link.child for _, link in links if link.step in calls}
+        for name, id_ in children.items():
+            record = machine.kv_get(id_, RUNS)
+            child = record and read_run(record.value)
+            if child and child.error is None and not child.cancelled:  # it undoes nothing
+                await self._report(name, f"ended before its child run {id_!r}")
+        for name in [name.removeprefix(ATTEMPT) for name in rows if name.startswith(ATTEMPT)]:
+            if name not in children:
+                await self._report(name, INTERRUPTED)
 
     async def _report(self, name: str, doubt: str) -> None:
         journal = self._journal

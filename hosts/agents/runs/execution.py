@@ -239,8 +239,6 @@ class RunExecution:
             self._known_patches,
         )
         executor.sequencer = body.sequencer
-        if self._work.suspect:
-            self._work.doubts.interrupted = body.resumed
         if live is not None:
             body.calls.children = self._work.children
             self._work.children.moved_to = body.calls.moved_to

@@ -25,7 +25,7 @@ from quorate.core.typed.results import check_result
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.description import Position
-from quorate.hosts.agents.runs.doubtful_steps import INTERRUPTED, DoubtfulSteps
+from quorate.hosts.agents.runs.doubtful_steps import DoubtfulSteps
 from quorate.hosts.agents.runs.output import RunOutput, StepOutput
 from quorate.hosts.agents.runs.result_metadata import note_of
 from quorate.hosts.agents.runs.rows import (
@@ -203,7 +203,7 @@ class StepRunner:
         journal = self._journal
         is_guarded = self.suspect or self._activation in self._watched
         is_known = job.name in journal.steps or job.name in journal.failures
-        return not (is_guarded or is_known or self._is_own(job))
+        return not (is_guarded or is_known or job.call.undo or self._is_own(job))
 
     async def keep(self, job: RunningStep, row: StepRow) -> StepRow:
         """Commit the row of a job, and return it. Raises `Fenced`."""
@@ -246,7 +246,7 @@ class StepRunner:
         assert task is not None
         job.failures, resume_at = self._earlier_failures(job)
         if (earlier := self._journal.failed_rows.pop(job.name, None)) is not None:
-            job.began_ms, job.failed, job.doubt = earlier.began_ms, earlier.failed, earlier.note
+            job.began_ms, job.failed = earlier.began_ms, earlier.failed
         job.doubt = job.doubt or self.doubts.inherited(job.name)
         while job.wanted or first is not None:
             try:
@@ -262,6 +262,7 @@ class StepRunner:
                     if (row := await self._in_turn(job)) is not None:
                         return row
                     break
+                await self.doubts.before_attempt(job)
                 outcome, first = first, None
                 value = _value_of(outcome) if outcome else await call_in_task(self.attempt, job)
                 failure = None
@@ -288,6 +289,7 @@ class StepRunner:
                         if after.failures > job.failures:
                             number, job.failures = job.attempt_number, after.failures
                             await self._keep_attempt(job, number, error, began_ms, after.wait_s)
+                        await self.doubts.after_attempt(job)
                         self.release(job)
                         if job.guard is not None:
                             job.guard.pause()
@@ -302,6 +304,7 @@ class StepRunner:
             return await self.keep(job, job.make_row(value, failure))
         if not job.abandoned:
             await self.doubts.report(job)
+            await self.doubts.after_attempt(job)
         return None
 
     def _on_failed(self, job: RunningStep, error: BaseException) -> None:
@@ -318,7 +321,6 @@ class StepRunner:
     async def keep_interruption(self, job: RunningStep, why: str) -> None:
         """Record an interrupted attempt for the timeline. It does not count. Raises `Fenced`."""
         error = Cancelled(f"the attempt was interrupted, because {why}")
-        job.doubt = job.doubt or INTERRUPTED
         await self._keep_attempt(job, job.attempt_number, error, job.attempt_ms, 0.0)
 
     async def _keep_attempt(
@@ -331,9 +333,7 @@ class StepRunner:
         attempt = [number, began_ms or now_ms, now_ms, why]
         job.failed = [*(job.failed or ()), attempt][-KEPT_ATTEMPTS_MAX:]
         trace = shortened_trace(more.get("traceback", ""), STEP_TRACEBACK_CHARS_MAX)
-        row = StepRow(
-            0, 0, 0, "", traceback=trace, began_ms=job.began_ms, failed=job.failed, note=job.doubt
-        )
+        row = StepRow(0, 0, 0, "", traceback=trace, began_ms=job.began_ms, failed=job.failed)
         await self._journal.keep_failures(job.name, job.failures, wait_s, row)
 
     def _earlier_failures(self, job: RunningStep) -> tuple[int, float]:
@@ -434,6 +434,10 @@ class StepRunner:
             job.discard_row()
             if not job.wanted or not self.try_enter(job):
                 return
+            job.stop = None  # an interruption must wait for this write, to take it back
+            await self.doubts.before_attempt(job)
+            if not job.wanted:
+                return
             began, job.stop = True, partial(activation.cancel, message, "the step was cancelled")
             turn = current_turn.get()
             if turn and turn.until and job.call.timeout_s and not name.startswith(UNDO):
@@ -467,6 +471,7 @@ class StepRunner:
                 job.stop = partial(resolve, ended, None)  # its turn will do nothing
             error, job.stop = await ended, None
             if error is None and (row := self._journal.reload_step(name)) is not None:
+                self._journal.forget_outdated(name, row)
                 return row
             passing = isinstance(error, Unavailable) and (
                 in_doubt or out_of_reach.get(error) == activation.name

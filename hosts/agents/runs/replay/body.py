@@ -109,8 +109,6 @@ class Body:
         self.retries = run.retries
         self.undos: dict[str, StepCall] = {}
         """The steps with an `undo` that the body has asked for."""
-        self.resumed: set[str] = set()
-        """Those of them that have no result, although an earlier execution may have begun them."""
         self.has_claim = False
         """Whether the body has asked for a cluster lock or a leadership."""
         self._has_lock_warning = LOCK_WARNING in rows
@@ -269,8 +267,6 @@ class Body:
             request.path, self._section_paths[section] = path, None
         if call.undo is not None:
             self.undos[name] = call
-            if not self.is_recorded(name) and self.history.has_passed(had_call=False):
-                self.resumed.add(name)
         try:
             return await self._result(request)
         except (asyncio.CancelledError, Timeout) as error:

@@ -172,7 +172,7 @@ def test_a_timed_out_attempt_counts_only_if_no_later_one_succeeds(is_declined, c
             await host.agents.move("parent", "c")
             await run.send("delivered")
             assert await ended(run) == ("failed" if is_declined else "done")
-            assert ("timed out" in (reports(run, caplog) or "")) == is_declined
+            assert ("'charge' was" in (reports(run, caplog) or "")) == is_declined
 
     run_scenario(scenario())
 
@@ -205,11 +205,11 @@ async def move(cluster):
     await cluster.hosts["a"].agents.move("parent", "c", timeout=5)
 
 
-@pytest.mark.parametrize("interrupt", [kill, move])
+@pytest.mark.parametrize(("interrupt", "is_method"), [(kill, False), (kill, True), (move, False)])
 @pytest.mark.parametrize("then", ["cancelled", "failed", "done"])
-def test_an_interrupted_step_is_named_unless_it_gets_a_result(interrupt, then, caplog):
+def test_an_interrupted_step_is_named_unless_it_gets_a_result(interrupt, is_method, then, caplog):
     async def scenario():
-        async with family(order(100, 5)) as (cluster, _, run):
+        async with family(order(100, 5, is_method=is_method)) as (cluster, _, run):
             FAILING["paid"] = int(then == "failed")
             await pause(1)
             await interrupt(cluster)
