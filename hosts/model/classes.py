@@ -71,10 +71,13 @@ class CodeNeed(NamedTuple):
 @lru_cache(maxsize=4096)
 def _excess_arguments(function: Callable[..., Any], need: CodeNeed) -> str:
     """Return which arguments a method does not take, or "". A decorator may add missing ones."""
+    keywords = dict.fromkeys(need.keywords.split())
+    while hasattr(function, "__wrapped__"):  # a decorator may take keywords of its own
+        own = call_signature(function, follow_wrapped=False).parameters
+        keywords = {name: None for name in keywords if name not in own}
+        function = function.__wrapped__  # pyright: ignore[reportFunctionMemberAccess]
     try:
-        call_signature(function).bind_partial(
-            None, *range(need.positional), **dict.fromkeys(need.keywords.split())
-        )
+        call_signature(function).bind_partial(None, *range(need.positional), **keywords)
     except TypeError as error:
         return str(error)
     return ""

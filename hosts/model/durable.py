@@ -153,7 +153,7 @@ def durable(
             in the order of their starts.
         fails_on: The exception classes with which the body's own code may fail its run. Any other
             exception of that code suspends the run until the code is fixed. The errors of steps,
-            children and timeouts always fail the run. By default, every exception does.
+            children, other agents and timeouts always fail the run. By default, any exception does.
 
     Returns:
         The same method. Without `method`, a decorator.

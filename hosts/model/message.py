@@ -39,6 +39,8 @@ MIN_VERSION: Final = "min_version"
 """The option of a call that needs at least this version of its agent's class."""
 NO_CODE: Final = "no_code"
 """The option of a message that waits no longer for a host with its method or its parameters."""
+STRANDED: Final = "stranded"
+"""The option of a message whose `MIN_VERSION` no live host has. Later messages may pass it."""
 NOBODY: tuple[str, ...] = ()
 NO_ARGUMENTS: dict[str, Any] = {}
 

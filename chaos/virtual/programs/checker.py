@@ -41,8 +41,8 @@ PROMISES = {
     "ends": "every run ends",
     "hosts": "no host stops itself or leaves an exception unhandled",
 }
-DOUBT = re.compile(r"step '(\w+)' [^;]* request '(.*?)'")
-"""Finds the label and the idempotency key of each step that a warning reports as not undone."""
+DOUBT = re.compile(r"step '(\w+)' (?!finished)[^;]* request '(.*?)'")
+"""Finds the label and the idempotency key of each step that a warning says has no result."""
 OWN_ENDS = ("returned", "raised")
 EARLY_S = 0.003
 """Deadlines are stored in whole milliseconds."""

@@ -21,6 +21,7 @@ from quorate.core.errors import (
     AgentNotFound,
     Fenced,
     Moved,
+    NotCommitted,
     QuorateError,
     StartFailed,
     Timeout,
@@ -208,6 +209,8 @@ class Activations:
         hook = "on_start" if starting else "coming up"
         failed = StartFailed(f"agent {activation.name!r}: {hook} failed: {cause}")
         failed.__cause__ = cause
+        # Before any hook has run, the state was only out of reach, so the caller may retry.
+        is_transient = isinstance(cause, NotCommitted) and not (starting or activation.turns)
         if not activation.brought_up.done():
             activation.brought_up.set_exception(failed)
             activation.brought_up.exception()
@@ -216,7 +219,7 @@ class Activations:
         for message in activation.drop(LifecycleEvent.LOST):
             if message.kind == "tell":
                 self.on_dead(activation.name, message, str(failed))
-            message.fail(failed)
+            message.fail(cause if is_transient else failed)
         if starting:
             reason = reason_of(cause, REASON_CHARS_MAX, counts=activation.start_counts)
             self._spawn(self._stop_binding(activation, reason))

@@ -28,6 +28,7 @@ from quorate.hosts.model.message import (
     FOLLOWS,
     HELD,
     PATIENT,
+    STRANDED,
     WAIT_S,
     WAITING_BYTES_MAX,
     Message,
@@ -134,7 +135,6 @@ class MailboxOwner(ActivationProtocol, GatedAgent, Protocol):
     def paused(self) -> bool: ...
     @property
     def has_exclusive_turns(self) -> bool: ...
-    def end_message(self, message: Message, ok: bool, value: object) -> None: ...
     def nudge(self) -> None: ...
 
 
@@ -183,7 +183,7 @@ class Mailbox:
             Moved: There is no room for an ask, which must wait on its sender's host.
         """
         owner, overflow_bytes = self._owner, 0
-        if self.queue and len(self.queue) >= self.capacity:
+        if (self.queue or self.parked) and self._count() >= self.capacity:
             overflow_bytes = self._overflow(message)
         has_terms = message.options or owner.cls.terms
         if has_terms and message.kind == "ask" and not owner.host.on_asked(owner, message):
@@ -274,11 +274,11 @@ class Mailbox:
 
     def park(self, message: Message, error: QuorateError) -> None:
         """Keep a message that `pop` has returned, until `unpark` or `take_all`."""
-        if len(self.parked) >= self.capacity:
-            self._owner.end_message(message, False, self.refuse("and too many wait for other code"))
-            return
+        if self._count() >= self.capacity:  # it keeps its room
+            self._overflow_bytes += message.size_bytes()
         self.parked[message] = error
-        self._parked_senders |= set(_senders_of(message))
+        if STRANDED not in (message.options or ()):
+            self._parked_senders |= set(_senders_of(message))
         if deadline_of(message) < math.inf:
             self._plan_notice(message, self._owner.host.now())
 
@@ -289,8 +289,9 @@ class Mailbox:
     def unpark(self) -> None:
         """Put the parked messages back at the front. Some may be parked again."""
         self.queue = self.queue or deque()
-        self._reorder([*self.parked, *self.queue], self._owner.host.now())
+        waiting = [*self.parked, *self.queue]
         self.parked.clear()
+        self._reorder(waiting, self._owner.host.now())
         self._parked_senders = NO_SENDERS
         self._owner.nudge()
 
@@ -388,19 +389,22 @@ class Mailbox:
 
     # --- limits -----------------------------------------------------------------------------------
 
+    def _count(self) -> int:
+        return len(self.queue) + len(self.parked)
+
     def _overflow(self, message: Message) -> int:
         """Return the bytes that a message takes beyond `capacity`, or raise an error of `put`."""
         cls, is_ask = self._owner.cls, message.kind == "ask"
         is_limited = cls.limits_mailbox and not (is_ask and cls.cls.mailbox_full == "wait")
         if is_limited or self._overflow_bytes >= WAITING_BYTES_MAX:
             self._recount(message.came_at)
-        if len(self.queue) < self.capacity:
+        if self._count() < self.capacity:
             return 0
         self._was_full = True
         is_exempt = (
             message.kind == "call" or HELD in (message.options or ()) or _is_follower(message)
         )
-        if is_limited and not is_exempt and len(self.queue) - self._followers >= self.capacity:
+        if is_limited and not is_exempt and self._count() - self._followers >= self.capacity:
             raise self.refuse(f"mailbox_messages_max is {self.capacity}")
         # An ask of this host would take the same memory if it waited anywhere else.
         if self._overflow_bytes >= WAITING_BYTES_MAX and (message.origin or message.kind == "tell"):
@@ -425,13 +429,14 @@ class Mailbox:
             self.queue.append(message)
         self._has_newcomers = False
         self._followers = sum(map(_is_follower, waiting))
-        self._overflow_bytes = sum(message.size_bytes() for message in waiting[self.capacity :])
+        overflow = [*self.parked, *waiting][self.capacity :]
+        self._overflow_bytes = sum(message.size_bytes() for message in overflow)
 
     def refuse(self, limit: str, kind: type[MailboxFull] = MailboxFull) -> MailboxFull:
         """Count a refusal, and return its error."""
         self._owner.host.mailboxes.refused += 1
         return kind(
-            f"the mailbox of agent {self._owner.name!r} is full ({len(self.queue)} messages "
+            f"the mailbox of agent {self._owner.name!r} is full ({self._count()} messages "
             f"waiting, {limit}); retry later",
             retry_after=FULL_RETRY_AFTER_S,
         )

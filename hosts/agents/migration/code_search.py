@@ -3,8 +3,8 @@
 The agent's host asks the connected hosts what they have registered. Their rows would not do: a
 replica that has just started sends calls before it has a lease, and so before it has a row.
 
-Invariants: a message that waits for code is not overtaken by its sender's later messages. An agent
-does not move to a host that lacks what it has recently moved for, so it cannot bounce.
+Invariants: while a live host has its code, a message is not overtaken by its sender's later ones.
+An agent does not move to a host that lacks what it has recently moved for, so it cannot bounce.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.model.classes import CodeNeed
-from quorate.hosts.model.message import MIN_VERSION, NO_CODE, Message
+from quorate.hosts.model.message import MIN_VERSION, NO_CODE, STRANDED, Message
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -31,6 +31,7 @@ HAS_CODE: Final = "agent.has_code"
 ANSWER_S: Final = 0.5
 """For a host that answers later, its row decides."""
 AGAIN_S: Final = 0.5
+UNOFFERED_NEEDS_MAX: Final = 1000
 MOVE_TIMEOUT_S: Final = 10.0
 REMEMBERED_S: Final = 300.0
 """For this long, an agent stays with the code that it has moved for."""
@@ -57,8 +58,10 @@ class CodeSearch:
         self._tasks = TaskSet(self._group.own_loop, "find code")
         self._watched: set[Activation] = set()
         self._moving: set[str] = set()
-        self._moved_for: dict[str, Any] = {}
+        self._offered: dict[str, CodeNeed] = {}
         """Agent -> what this host could last serve for it, when its own host could not."""
+        self._unoffered: dict[tuple[str, CodeNeed], int] = {}
+        """Arguments that no host takes -> `AgentHosts.changes` at that time. A decorator may."""
         self._group.requests.handle(HAS_CODE, self._on_asked)
 
     # --- messages ---------------------------------------------------------------------------------
@@ -71,7 +74,9 @@ class CodeSearch:
         method = activation.cls.methods.get(message.method)
         # A durable method starts its run, which can wait for longer than a message.
         if not (method and method.durable) and NO_CODE not in (message.options or ()):
-            error = activation.cls.lacks(_need_of(message))
+            need = _need_of(message)
+            if self._unoffered.get((activation.record.kind, need)) != self.parts.hosts.changes:
+                error = activation.cls.lacks(need)
         if not error and activation.mailbox.is_behind_parked(message):
             error = Timeout(
                 f"agent {activation.name!r}, {message.method}: the call was not started, because "
@@ -94,17 +99,22 @@ class CodeSearch:
                 for message, error in mailbox.parked.items()
                 if not isinstance(error, Timeout)
             }
-            is_coming = {
-                need: await self.find(activation, need) or need.version > activation.cls.cls.version
-                for need in dict.fromkeys(needs.values())
+            is_offered = {
+                need: await self.find(activation, need) for need in dict.fromkeys(needs.values())
             }
-            has_given_up = False
+            is_changed = False
             for message, need in needs.items():
                 is_late = message.kind == "tell" and self._now() > message.deadline
-                if (message.ended or is_late or not is_coming[need]) and message in mailbox.parked:
-                    message.options = {**(message.options or {}), NO_CODE: True}
-                    has_given_up = True
-            if has_given_up:
+                if message.ended or is_late:
+                    mark = NO_CODE
+                elif is_offered[need]:
+                    continue
+                else:
+                    mark = STRANDED if need.version > activation.cls.cls.version else NO_CODE
+                if message in mailbox.parked and mark not in (message.options or ()):
+                    message.options = {**(message.options or {}), mark: True}
+                    is_changed = True
+            if is_changed:
                 mailbox.unpark()
             else:
                 await self.parts.directory.wait(activation.name, self._now() + AGAIN_S)
@@ -116,7 +126,7 @@ class CodeSearch:
         """Return whether a live host can serve a need, and begin to move the agent if it may."""
         name = activation.name
         kind = activation.record.kind
-        question = [name, kind, need, self._moved_for.get(name, need)]
+        question = [name, kind, need, self._offered.get(name, need)]
         hosts = list(filter(self.context.is_up, self._group.versions.peers()))
         answers: list[Any] = await asyncio.gather(
             *(self._group.requests.ask(host, HAS_CODE, question, ANSWER_S) for host in hosts),
@@ -133,6 +143,10 @@ class CodeSearch:
             elif isinstance(answer, Unavailable) or need.method not in activation.cls.methods:
                 row = self.parts.hosts.get(host)
                 is_offered |= row is not None and row.offers(kind, need)
+        if not is_offered and need.method in activation.cls.methods and not need.version:
+            if len(self._unoffered) >= UNOFFERED_NEEDS_MAX:
+                self._unoffered.clear()
+            self._unoffered[kind, need] = self.parts.hosts.changes
         if is_offered and activation.alive and name not in self._moving:
             self.placement.balancer.leave_alone(name, REMEMBERED_S)
             if target := self.placement.candidates.find(
@@ -155,11 +169,11 @@ class CodeSearch:
         name, kind, *needs = args
         cls = self.parts.classes.get(kind)
         answer = [cls is not None and not cls.lacks(CodeNeed(*need)) for need in needs]
-        self.placement.balancer.leave_alone(name, REMEMBERED_S)
         if answer[0]:
-            if name not in self._moved_for:
-                self._group.scheduler.call_later(REMEMBERED_S, lambda: self._moved_for.pop(name))
-            self._moved_for[name] = needs[0]
+            self.placement.balancer.leave_alone(name, REMEMBERED_S)
+            if name not in self._offered:
+                self._group.scheduler.call_later(REMEMBERED_S, lambda: self._offered.pop(name))
+            self._offered[name] = CodeNeed(*needs[0])
         reply(answer)
 
     # --- shutdown ---------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ from quorate.core.background_calls import until_answered
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
-from quorate.hosts.agents.runs.concurrency_keys import agent_key
+from quorate.hosts.agents.runs.concurrency_keys import holder_awaits
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
@@ -46,7 +46,7 @@ class RunningStep(WaitingStep, Protocol):
     call: StepCall
     failures: int
     delayed_by: str
-    awaits_child: bool
+    doubt: str
     guard: Guard | None
     scope: StepScope | None
 
@@ -62,6 +62,7 @@ class Body(Protocol):
     def start_task(self, work: Coroutine[Any, Any, Any], /) -> asyncio.Task[Any]: ...
     def is_recorded(self, name: str, /) -> bool: ...
     def warn_of_arguments(self, name: str, /) -> None: ...
+    def check_call(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> None: ...
 
 
 current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] | None] = ContextVar(
@@ -189,7 +190,7 @@ class StepScope:
         """Start a child, and return its plain result."""
         self._check_deadlock(child)
         if is_proxy_method(self._job.call.fn):
-            self._job.awaits_child = True
+            self._job.doubt = ""  # every attempt reaches the same child, whose end is certain
             self.release_host()
         return await self.result(await self.start(name, child, awaited=True))
 
@@ -203,16 +204,15 @@ class StepScope:
 
     def _check_deadlock(self, child: Child) -> None:
         activation = self.children.activation
-        if child.agent != activation.name:
-            return
-        method, run = activation.cls.methods.get(child.method), self.children.journal.run
-        if method and method.policy.exclusive and run.key == agent_key(child.agent):
+        method = activation.host.services.method_of(child.agent, child.method)
+        machine, id_ = activation.host.context.group.machine, self.children.journal.id
+        if method and method.policy.exclusive and holder_awaits(machine, child.agent, id_):
             raise UsageError(
-                f"the exclusive method {run.method!r} of agent {child.agent!r} cannot await "
-                f"{child.method!r}, which would wait for it to end: put the steps that they share "
-                "into a plain async function"
+                f"run {id_!r} cannot await the exclusive method {child.method!r} of agent "
+                f"{child.agent!r}, because an exclusive run of that agent is waiting for it: start "
+                "it without waiting, or put the shared steps into a plain async function"
             )
-        if current_turn.get() is not None:
+        if current_turn.get() is not None and child.agent == activation.name:
             raise UsageError(
                 f"step {self._job.name!r} is a method of agent {child.agent!r}, so it holds the "
                 f"turn that the child run {child.method!r} needs: await the child in the "
@@ -252,6 +252,7 @@ class BodyScope:
 
     def __init__(self, body: Body, run: RunRow, rows: Mapping[str, StepRow]) -> None:
         self._body, self._run, self._rows = body, run, rows
+        self.check_call = body.check_call
         self.children: Children | None = None
         """Makes the calls, unless this execution writes nothing."""
         self._counts: Counter[str] = Counter()

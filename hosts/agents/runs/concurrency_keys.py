@@ -10,12 +10,14 @@ changes them. A slot is freed only while its run has ended. A key without runs h
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
+from quorate.hosts.agents.runs.child_links import links_of
 from quorate.hosts.agents.runs.replay.tasks import digest
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, read_run, waking
 from quorate.hosts.model.durable import check_key_limit
@@ -58,6 +60,22 @@ def agent_key(agent: str) -> str:
     """Return the key that the runs of an agent's exclusive methods share."""
     key = f"agent:{agent}"
     return key if len(key.encode()) <= KEY_BYTES_MAX else f"agent:{digest(agent):015x}"
+
+
+def holder_awaits(machine: Machine, agent: str, id_: str) -> bool:
+    """Return whether a run is an exclusive run of an agent, or such a run awaits it."""
+    ancestry = [id_]
+    while record := machine.kv_get(ancestry[-1], RUNS):
+        run = read_run(record.value)
+        if run.key == agent_key(agent) and run.status not in OVER:
+            return all(
+                any(link.child == child and link.awaited for _, link in links_of(machine, parent))
+                for child, parent in pairwise(ancestry)
+            )
+        if run.parent is None or run.parent[0] in ancestry:
+            break
+        ancestry.append(run.parent[0])
+    return False
 
 
 def check_not_exclusive(method: Method | None, option: str) -> None:

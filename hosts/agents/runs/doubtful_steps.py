@@ -8,13 +8,11 @@ A crash leaves no trace of an attempt, so a row is committed before each attempt
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, Protocol
 
 from quorate.core import codec
-from quorate.hosts.agents.runs.child_links import links_of
-from quorate.hosts.agents.runs.rows import ATTEMPT, RUNS, STEP_WARNING, read_run
-from quorate.hosts.model.durable import is_proxy_method
+from quorate.hosts.agents.runs.rows import ATTEMPT, STEP_WARNING
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -30,7 +28,6 @@ class Step(Protocol):
     name: str
     call: StepCall
     doubt: str
-    awaits_child: bool
 
 
 class DoubtfulSteps:
@@ -55,27 +52,21 @@ class DoubtfulSteps:
 
     async def report(self, step: Step) -> None:
         """Report a step that has ended without a result, if it is in doubt."""
-        if step.call.undo is not None and not step.awaits_child:
+        if step.call.undo is not None:
             await self._report(step.name, step.doubt)
 
-    async def report_unfinished(self, undos: Mapping[str, StepCall]) -> None:
-        """When a run ends, report the steps that it did not resume, or whose children remain."""
-        machine, rows = self._group.machine, self._journal.steps
-        calls = {
-            name
-            for name, call in undos.items()
-            if is_proxy_method(call.fn) and not (name in rows and rows[name].value)
-        }
-        links = links_of(machine, self._journal.id) if calls else ()
-        children = {link.step: link.child for _, link in links if link.step in calls}
-        for name, id_ in children.items():
-            record = machine.kv_get(id_, RUNS)
-            child = record and read_run(record.value)
-            if child and child.error is None and not child.cancelled:  # it undoes nothing
-                await self._report(name, f"ended before its child run {id_!r}")
+    async def report_unfinished(self, cancelled: Iterable[str] = ()) -> None:
+        """When a run ends, report the steps that it did not resume.
+
+        Args:
+            cancelled: If the run succeeds, the steps whose results its body did not wait for.
+        """
+        rows = self._journal.steps
         for name in [name.removeprefix(ATTEMPT) for name in rows if name.startswith(ATTEMPT)]:
-            if name not in children:
-                await self._report(name, INTERRUPTED)
+            await self._report(name, INTERRUPTED)
+        for name in cancelled:
+            if name in rows and rows[name].value:
+                await self._report(name, "finished after it was cancelled")
 
     async def _report(self, name: str, doubt: str) -> None:
         journal = self._journal

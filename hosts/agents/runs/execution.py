@@ -161,7 +161,7 @@ class RunExecution:
             self._error = outcome.error
             await self._fail(body, self._failed(body, outcome, self._why(outcome.error)))
         else:
-            await self._work.doubts.report_unfinished(body.undos)
+            await self._work.doubts.report_unfinished(body.cancelled_steps)
             await self._succeed(outcome)
 
     async def _succeed(self, outcome: Outcome) -> None:
@@ -324,7 +324,7 @@ class RunExecution:
             if journal.run.error is None:
                 await self._keep(run)
             await self._work.children.cancel_all()
-        await self._work.doubts.report_unfinished(undos)
+        await self._work.doubts.report_unfinished()
         failure = await undo_steps(self.activation, journal, self._work, undos, failure)
         await self._end(
             "cancelled" if _was_cancelled(run) else "failed", error=failure, causes=run.causes

@@ -306,6 +306,8 @@ class ChildCall(Invocation):
                 probed_id = _probed_id(started)
         child = self._as_child(args, probed_id)
         name = self._journal_name(scope, child, child.asked_id)
+        if isinstance(scope, BodyScope) and self._declared is not None:
+            scope.check_call(name, self._declared.durable, None, *args, **self._kwargs)
         with OutcomeTracker(may_be_applied=True):  # the child may have started
             value = await scope.call(name, child)
         return read_result(value, to_declared_type)

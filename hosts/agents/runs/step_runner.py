@@ -90,8 +90,6 @@ class RunningStep:
     """What its function has returned."""
     doubt = ""
     """What happened to an attempt whose effect is unknown, such as "timed out"."""
-    awaits_child = False
-    """Whether its function is a durable method, so that its only effect is a child run."""
 
     def __init__(
         self,

@@ -144,7 +144,7 @@ async def test_metrics_carry_status_and_statistics_with_labels(
 async def test_metrics_say_when_certificates_end_and_that_new_files_are_not_used(
     host: Host, http: aiohttp.ClientSession, url: str, /
 ) -> None:
-    assert "certificate" not in await (await http.get(f"{url}/metrics")).text()
+    assert "quorate_certificate" not in await (await http.get(f"{url}/metrics")).text()
     about = {"own_ends_at": 2e9, "authority_ends_at": None, "renewals": 1, "problem": "torn"}
     override_status(host, certificates=about)
     text = await (await http.get(f"{url}/metrics")).text()

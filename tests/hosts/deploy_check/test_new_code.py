@@ -4,6 +4,7 @@ import asyncio
 import json
 import urllib.request
 from contextlib import asynccontextmanager
+from functools import wraps
 
 import pytest
 
@@ -246,6 +247,56 @@ async def test_a_mistake_fails_at_once(hosts):
         assert await host_of(a) == last.id
 
 
+def with_token(method):
+    @wraps(method)
+    async def named(self, *args, token=None, **kwargs):
+        kwargs.pop("hidden", None)
+        return await method(self, *args, **kwargs)
+
+    return named
+
+
+class Tally(quorate.Agent):
+    count = 0
+
+    @with_token
+    async def add(self):
+        self.count += 1
+        return self.count
+
+
+class NewTally(Tally):
+    kind = Tally.kind = "shop:Tally"
+
+    async def added(self):
+        pass
+
+
+@pytest.mark.parametrize("first", ["addde", "added"])
+async def test_a_burst_behind_a_waiting_message_loses_nothing(first, monkeypatch):
+    handled = []
+    monkeypatch.setattr(Tally, "add", lambda self, number: handled.append(number))
+    async with running(Tally) as cluster:
+        a = await deploy(cluster, NewTally, on="a")
+        await cluster.hosts["c"].agents.start(Tally, "tally", hints={"host": "c"})
+        tally = a.agents.get("tally")
+        getattr(tally.tell, first)()
+        for number in range(3000):
+            tally.tell.add(number)
+        await pause(5)
+        assert handled == list(range(3000))
+
+
+@pytest.mark.parametrize(("keyword", "searches"), [("token", 0), ("hidden", 1)])
+async def test_a_decorator_may_take_keywords_of_its_own(keyword, searches, monkeypatch):
+    find, needs = CodeSearch.find, []
+    monkeypatch.setattr(CodeSearch, "find", lambda *args: needs.append(args[2]) or find(*args))
+    async with running(Tally) as cluster:
+        tally = await cluster.hosts["a"].agents.start(Tally, "tally")
+        assert [await tally.add(**{keyword: 1}) for _ in range(20)] == list(range(1, 21))
+        assert len(needs) == searches
+
+
 async def test_a_misspelt_stored_tell_becomes_a_dead_letter():
     async with half_deployed() as (_, a):
         await shop(a).stored_tell("addde", None, retry=1)
@@ -327,7 +378,7 @@ def test_bouncing_is_caught(monkeypatch):
     find = CodeSearch.find
 
     def forgetful(self, activation, need):
-        self._moved_for[activation.name] = need
+        self._offered[activation.name] = need
         return find(self, activation, need)
 
     monkeypatch.setattr(CodeSearch, "find", forgetful)
@@ -398,6 +449,7 @@ async def test_after_a_rollback_work_waits_visibly_for_its_version(hosts):
         assert "min_version=2" in run.describe()["suspended"]
         assert "min_version=2" in (await a.agents.describe("stock"))["waiting_for_code"]
         assert not a.agents.dead_letters()
+        assert await notes(a) == []  # the waiting tell does not cut its host off from the agent
         with pytest.raises(quorate.StepsChanged, match="min_version=2"):
             await run
         a = await deploy(cluster, New)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from zlib import crc32
 
 from quorate.core import codec, typed
-from quorate.core.errors import LimitExceeded, Timeout, Unavailable, UsageError
+from quorate.core.errors import AgentError, LimitExceeded, Timeout, Unavailable, UsageError
 from quorate.core.group.claims import on_claim
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
@@ -29,6 +29,7 @@ from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
 from quorate.hosts.agents.runs.replay.scheduler import outside_context
 from quorate.hosts.agents.runs.replay.sequencer import TIMEOUT_MIN_S, Sequencer
+from quorate.hosts.agents.runs.replay.stack_inspection import raising_line
 from quorate.hosts.agents.runs.replay.tasks import BodyTask
 from quorate.hosts.agents.runs.replay.version_markers import Patches
 from quorate.hosts.agents.runs.result_metadata import note_of, read_result, with_note
@@ -109,6 +110,8 @@ class Body:
         self.retries = run.retries
         self.undos: dict[str, StepCall] = {}
         """The steps with an `undo` that the body has asked for."""
+        self.cancelled_steps: list[str] = []
+        """Those of them for which it has stopped waiting."""
         self.has_claim = False
         """Whether the body has asked for a cluster lock or a leadership."""
         self._has_lock_warning = LOCK_WARNING in rows
@@ -208,7 +211,7 @@ class Body:
             why = f"{type(error).__name__}: {text_of(error)[:300]}"
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
         if not self.sequencer.cancelled and (bug := next(filter(self._is_bug, leaves), None)):
-            why = f"{type(bug).__name__}: {text_of(bug)[:300]}"
+            why = f"{type(bug).__name__}: {text_of(bug)[:300]} at {raising_line(bug)}"
             return Outcome(mismatch=f"the method raises {why}, which is not in fails_on=", bug=bug)
         causes = self.sequencer.failures.with_undelivered(set(self._causes(error, set())))
         return Outcome(error=error, causes=tuple(causes))
@@ -216,7 +219,8 @@ class Body:
     def _is_bug(self, error: BaseException) -> bool:
         """Return whether the body's own code has raised an exception that it does not declare."""
         is_timeout = type(error) is TimeoutError and self.sequencer.last_timeout
-        is_expected = is_timeout or id(error) in self._raised or isinstance(error, self._fails_on)
+        is_of_callee = id(error) in self._raised or isinstance(error, AgentError)
+        is_expected = is_timeout or is_of_callee or isinstance(error, self._fails_on)
         return isinstance(error, Exception) and not is_expected
 
     def _on_claim(self, claim: str) -> None:
@@ -260,6 +264,7 @@ class Body:
                 f"run {self.id!r} asks for step {name!r} twice: give each step a unique name, as "
                 f"in f'{name}/{{number}}'"
             )
+        self.check_call(name, call.fn, *call.args)
         request = self.sequencer.request("step", name)
         request.call, request.context = call, outside_context()
         request.reader = answer_reader(call.fn)
@@ -270,11 +275,20 @@ class Body:
         try:
             return await self._result(request)
         except (asyncio.CancelledError, Timeout) as error:
-            goes_on = call.finishes and not isinstance(error, Timeout)
+            is_cancelled = not isinstance(error, Timeout)
+            if is_cancelled and call.undo is not None:
+                self.cancelled_steps.append(name)
+            goes_on = call.finishes and is_cancelled
             is_refusal = isinstance(error, OverloadTimeout | BreakerTimeout)
             if not (call.is_internal or goes_on or is_refusal):
                 self.calls.cancel_awaited(name)
             raise
+
+    def check_call(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> None:
+        """With `fails_on`, make wrong arguments a `TypeError` of the body, and not of its step."""
+        if self._fails_on is not Exception and not self.is_recorded(name):
+            with suppress(ValueError):  # a built-in function may have no signature
+                call_signature(function, follow_wrapped=False).bind(*args, **kwargs)
 
     async def receive(self, name: str, kind: Any, timeout_s: float | None) -> Any:
         """See `quorate.receive`."""

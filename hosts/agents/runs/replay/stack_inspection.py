@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import PurePath
+from traceback import walk_tb
 from types import FrameType
 from typing import Final
 
@@ -35,13 +36,24 @@ def _is_internal(module: str) -> bool | None:
     return module.startswith(_INTERNAL) and not module.startswith(_PART_OF_BODY)
 
 
+def _own_line(frame: FrameType, line: int) -> list[str]:
+    """Describe a line, unless it belongs to quorate or asyncio."""
+    if module_of(frame).startswith((*_LOOPS, *_INTERNAL)):
+        return []
+    return [f"{PurePath(frame.f_code.co_filename).name}:{line} in {frame.f_code.co_qualname}"]
+
+
 def waiting_lines(coroutine: object) -> Iterator[str]:
     """Yield the lines outside quorate and asyncio at which a coroutine waits, outermost first."""
     while frame := getattr(coroutine, "cr_frame", None):
-        if not module_of(frame).startswith((*_LOOPS, *_INTERNAL)):
-            code = frame.f_code
-            yield f"{PurePath(code.co_filename).name}:{frame.f_lineno} in {code.co_qualname}"
+        yield from _own_line(frame, frame.f_lineno)
         coroutine = getattr(coroutine, "cr_await", None)
+
+
+def raising_line(error: BaseException) -> str:
+    """Return the outermost line outside quorate and asyncio that an exception has passed."""
+    lines = (line for place in walk_tb(error.__traceback__) for line in _own_line(*place))
+    return next(lines, "its return")
 
 
 def has_own_events(frame: FrameType | None) -> bool:

@@ -239,14 +239,40 @@ def test_a_declined_step_that_began_after_a_failover_is_not_named(interrupt, cap
     run_scenario(scenario())
 
 
-@pytest.mark.parametrize("is_detached", [False, True])
-def test_a_step_that_awaits_a_child_is_named_only_if_the_child_is_not_undone(is_detached):
+@pytest.mark.parametrize("then", ["cancelled", "failed", "done"])
+def test_a_moved_step_that_awaits_a_child_is_named_only_if_it_is_cancelled(then, caplog):
     async def body(agent, worker):
-        await quorate.step("work", worker.options(detached=is_detached).work, "x", 9, undo=undo)
+        await quorate.step("work", worker.work, "x", 9, undo=undo)
 
     async def scenario():
-        warning = await cancelled(body)
-        assert ("undo begin x" in EVENTS) != is_detached
-        assert (warning is not None) == is_detached
+        async with family(body) as (cluster, _, run):
+            FAILING["x"] = int(then == "failed")
+            await pause(1)
+            await move(cluster)
+            await pause(1)
+            if then == "cancelled":
+                await run.cancel()
+            assert await ended(run) == then
+            assert (reports(run, caplog) is not None) == (then == "cancelled")
+
+    run_scenario(scenario())
+
+
+@pytest.mark.parametrize("then", ["done", "cancelled"])
+def test_a_step_that_finishes_after_the_body_gave_up_on_it_is_undone_or_named(then, caplog):
+    async def body(agent, worker):
+        with suppress(TimeoutError):
+            step = quorate.step("charge", charge, 3, undo=undo, on_cancel="finish")
+            await asyncio.wait_for(step, 1)
+        await quorate.sleep(20)
+
+    async def scenario():
+        async with family(body) as (cluster, _, run):
+            await pause(5)
+            await move(cluster)
+            if then == "cancelled":
+                await run.cancel()
+            assert await ended(run) == then
+            assert ("undo paid" in EVENTS) == (reports(run, caplog) is None) == (then != "done")
 
     run_scenario(scenario())

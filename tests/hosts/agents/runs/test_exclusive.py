@@ -38,6 +38,15 @@ class Account(quorate.Agent):
     async def close(self):
         return await self.me.withdraw(100)
 
+    @quorate.durable(exclusive=True)
+    async def audit(self, waits):
+        call = self.agents.get(Account, "auditor").ask_back(self.name)
+        return await call if waits else (await self.agents.runs.start(call)).id
+
+    @quorate.durable
+    async def ask_back(self, name):
+        return await self.agents.get(Account, name).deposit(0)
+
     @quorate.durable
     async def statement(self):
         return await self.me.deposit(0) and await quorate.step("read", self.balance)
@@ -119,8 +128,11 @@ def test_what_would_break_the_exclusion_or_deadlock_is_refused():
                 await host.runs.start(account.withdraw(1), key="tenant", key_limit=5)
             with pytest.raises(quorate.UsageError, match="does not take overlap=False"):
                 await host.runs.schedule("fee", account.withdraw(1), every=60, overlap=False)
-            with pytest.raises(quorate.UsageError, match="cannot await 'withdraw'"):
+            with pytest.raises(quorate.UsageError, match=r"cannot await .* 'withdraw'"):
                 await account.close()
+            with pytest.raises(quorate.UsageError, match=r"cannot await .* 'deposit'"):
+                await account.audit(waits=True)
+            assert await host.runs.get(await account.audit(waits=False))
             assert await account.statement() == 100
 
     run_scenario(scenario())

@@ -1,6 +1,7 @@
 """With `fails_on=`, a bug in a body suspends its run instead of undoing it."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -47,6 +48,18 @@ async def typo_in_a_task(worker):
         tasks.create_task(typo(worker))
 
 
+async def step_lacks_an_argument(worker):
+    await quorate.step("label", note)
+
+
+async def child_has_a_misspelt_argument(worker):
+    await worker.work("x", secnods=1)
+
+
+async def failed_ask(worker):
+    await worker.hear()
+
+
 async def sold_out(worker):
     raise SoldOut
 
@@ -85,7 +98,7 @@ async def bug_suspends_until_it_is_fixed(bug):
         run = await cluster.hosts["a"].runs.start(shop.order())
         await pause(20)
         assert run.status == "suspended"
-        assert "Error" in run.describe()["suspended"]
+        assert re.search(r"Error: .* at test_fails_on.py:\d+ in ", run.describe()["suspended"])
         HERE["rest"] = fixed
         await cluster.stop_host("b")
         await pause(5)
@@ -93,11 +106,14 @@ async def bug_suspends_until_it_is_fixed(bug):
         assert EVENTS == ["charge", "ship"]
 
 
-@pytest.mark.parametrize("bug", [typo, typo_in_a_handler, typo_in_a_task])
+WRONG_CALLS = [step_lacks_an_argument, child_has_a_misspelt_argument]
+
+
+@pytest.mark.parametrize("bug", [typo, typo_in_a_handler, typo_in_a_task, *WRONG_CALLS])
 def test_a_bug_suspends_the_run_until_a_deploy_fixes_it(bug, caplog):
     run_scenario(bug_suspends_until_it_is_fixed(bug))
     [record] = [record for record in caplog.records if record.exc_info]
-    assert isinstance(record.exc_info[1], NameError | AttributeError)
+    assert isinstance(record.exc_info[1], NameError | AttributeError | TypeError)
 
 
 def test_a_bug_that_undoes_its_run_is_noticed(monkeypatch):
@@ -106,7 +122,7 @@ def test_a_bug_that_undoes_its_run_is_noticed(monkeypatch):
         run_scenario(bug_suspends_until_it_is_fixed(typo))
 
 
-FAILURES = [sold_out, failed_step, failed_step_in_a_task, failed_child]
+FAILURES = [sold_out, failed_step, failed_step_in_a_task, failed_child, failed_ask]
 
 
 @pytest.mark.parametrize("failure", [*FAILURES, receive_timeout, asyncio_timeout, typo])
