@@ -16,7 +16,8 @@ from collections.abc import Callable, Generator, Mapping
 from contextlib import contextmanager
 
 from quorate.core.errors import ConfigError
-from quorate.hosts.settings.roles import Token, parse_tokens, read_token_file, token_lines
+from quorate.hosts.settings.roles import Token, parse_tokens, read_token_file
+from quorate.hosts.settings.text_files import token_lines
 
 log = logging.getLogger("quorate.admin")
 

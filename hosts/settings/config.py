@@ -22,8 +22,8 @@ from quorate.core.errors import ConfigError
 from quorate.core.machine.commands import COMMAND_VERSION, RELEASED_VERSION
 from quorate.core.public_api import PublicApi
 from quorate.core.wire import address as addresses
-from quorate.hosts.settings.roles import TOKEN_CHARS_MIN, token_lines
-from quorate.hosts.settings.text_files import read_toml
+from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
+from quorate.hosts.settings.text_files import read_toml, token_lines
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path, refuse_credentials
 
 LEASE_S_MIN = 0.5

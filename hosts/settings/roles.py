@@ -15,11 +15,10 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from quorate.core.errors import ConfigError, Forbidden
-from quorate.hosts.settings.text_files import read_bytes, text_of
+from quorate.hosts.settings.text_files import TOKEN_CHARS_MIN, read_bytes, text_of, token_lines
 
 Role = Literal["read", "application", "operate", "admin"]
 ROLES: Final[tuple[Role, ...]] = ("read", "application", "operate", "admin")
-TOKEN_CHARS_MIN: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,15 +72,6 @@ def parse_tokens(texts: Mapping[str, str], from_files: Container[str] = ()) -> l
     if len({token.secret for token in tokens}) < len(set(tokens)):
         raise ConfigError("two roles have the same token: give each its own")
     return tokens
-
-
-def token_lines(text: str) -> list[tuple[str, str]]:
-    """Return (token, name) for each line of a token file that is not a comment."""
-    lines: list[tuple[str, str]] = re.findall(r"(\S+)[ \t]*(.*\S|)", text)
-    # The only token of a file has always been allowed to start with "#".
-    if len(lines) == 1 and len(lines[0][0]) >= TOKEN_CHARS_MIN:
-        return lines
-    return [line for line in lines if not line[0].startswith("#")]
 
 
 def read_token_file(path: str) -> str:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 FILE_BYTES_MAX: Final = 1 << 20
+TOKEN_CHARS_MIN: Final = 16
 ENCODINGS: Final = (
     (rb"\xff\xfe\0\0|[^\0]\0\0\0", "utf-32-le"),
     (rb"\0\0\xfe\xff|\0\0\0[^\0]", "utf-32-be"),
@@ -91,3 +92,12 @@ def likely_cause(text: str, error: Exception) -> str:
     at = re.search(r"at line (\d+)", str(error))
     line = text.split("\n")[int(at[1]) - 1] if at else ""
     return next((f"; that line {why}" for sign, why in CAUSES if re.search(sign, line)), "")
+
+
+def token_lines(text: str) -> list[tuple[str, str]]:
+    """Return (token, name) for each line of a token file that is not a comment."""
+    lines: list[tuple[str, str]] = re.findall(r"(\S+)[ \t]*(.*\S|)", text)
+    # The only token of a file has always been allowed to start with "#".
+    if len(lines) == 1 and len(lines[0][0]) >= TOKEN_CHARS_MIN:
+        return lines
+    return [line for line in lines if not line[0].startswith("#")]

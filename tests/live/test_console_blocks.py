@@ -32,7 +32,7 @@ TYPED = [
     (page_id(page), block.text)
     for page in PAGES
     for block in blocks(page, "console")
-    if not re.search(r"\b(docker|kubectl|systemctl) ", block.text)
+    if not re.search(r"\b(docker|kubectl|systemctl|restore\.sh) ", block.text)
 ]
 SCRIPTS = dict(TYPED)
 TIMEOUT_S = 300

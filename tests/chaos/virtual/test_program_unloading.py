@@ -191,7 +191,7 @@ def test_a_program_does_the_same_if_it_is_unloaded_at_every_wait():
         counts += batch_counts
     print(dict(counts))
     assert not reports, f"{len(reports)} reports; the shortest:\n{min(reports, key=len)}"
-    assert counts["replays if unloaded"] > counts["replays in memory"] + counts["same"]
+    assert counts["replays if unloaded"] > 5 * counts["replays in memory"] + counts["same"] / 2
     assert counts["excused"] <= EXCUSED_SHARE * counts["same"]
 
 
