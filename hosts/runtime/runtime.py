@@ -496,18 +496,19 @@ class Runtime(Hooks):
     def _on_message(self, peer: str, message: dict[str, Any]) -> None:
         if self.departure.phase is CLOSED or self.driver is None:
             return
-        if message.get("type") in ROUTED:
+        kind = message.get("type", "")
+        if kind in ROUTED:
             if URGENT in message:  # renewals use the direct link, whatever the current route
                 self.group.requests.on_message(peer, message)
             else:
                 self.relay.on_message(peer, message)
             return
-        if message.get("type") == STORE:
+        if kind == STORE:
             self.stores.on_message(peer, message)
             return
-        if message.get("type") in self._takers:
-            if not self._takers[message["type"]](peer, message):
-                raise ProtocolError(f"host {peer!r} sent a malformed {message['type']!r} message")
+        if kind in self._takers:
+            if not self._takers[kind](peer, message):
+                raise ProtocolError(f"host {peer!r} sent a malformed {kind!r} message")
             return
         self._malformed = None
         self.driver.on_message(peer, message)
