@@ -176,7 +176,7 @@ async def _handle_messages(activation: Activation) -> None:
                 pass
         is_usual = method and len(message.args) in method.taken_counts
         may_wait = not is_usual or message.kwargs or message.options or mailbox.parked
-        if may_wait and host.parks(activation, message):
+        if may_wait and message.sender and host.parks(activation, message):
             continue
         if method is None and message.work is None:
             _refuse_unknown_method(activation, message)
