@@ -11,7 +11,7 @@ from quorate.chaos.mutants.mutant import (
 )
 from quorate.core import retry as retries
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.core.retry import OutcomeTracker, Retry
+from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents import components
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.messaging import calls
@@ -36,12 +36,10 @@ class ForgetfulResults(StoredResults):
 class UncommittedSender(GuaranteedSender):
     """A message is sent immediately, even if its turn is rolled back."""
 
-    def _with_commit(
-        self, turn: Turn, target: str, method: str, body: bytes, level: str | None, retry: Retry
-    ) -> None:
+    def _with_commit(self, turn: Turn, *args: Any, **kwargs: Any) -> None:
         before = turn.buffer
         turn.buffer = None
-        super()._with_commit(turn, target, method, body, level, retry)
+        super()._with_commit(turn, *args, **kwargs)
         alone: Any = turn.buffer
         turn.buffer = before
         self._context.loop.create_task(alone.commit(self._group.clock.monotonic() + 5, []))
