@@ -20,6 +20,7 @@ import signal
 import pytest
 from hypothesis import Phase, settings
 
+from quorate.core import usage_warnings
 from quorate.hosts.settings.interpreter import tune_interpreter
 from tests import async_tests, cpu_times, fair_time, groups, hypothesis_constants, rotation
 from tests.loopback import plugin as loopback_plugin
@@ -51,6 +52,12 @@ def pytest_configure(config):
 
 
 @pytest.fixture
+def usage_log(caplog):
+    """Return a function that lists the texts of the usage warnings of this test."""
+    return lambda: [one.getMessage() for one in caplog.records if one.name == "quorate.usage"]
+
+
+@pytest.fixture
 def quick_unloading(monkeypatch):
     """Make a waiting run leave memory within 5 s instead of 45."""
     monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
@@ -67,6 +74,7 @@ def pytest_assertrepr_compare():
 
 
 def pytest_runtest_protocol(item):
+    usage_warnings.warned.clear()
     # A stopped cluster is one large cycle. Left to the collector's thresholds, gigabytes of them
     # pile up. Freezing the survivors limits the next collection to one test's objects.
     if item.get_closest_marker("computed"):

@@ -57,6 +57,7 @@ def test_the_python_of_a_page_runs_as_written(
     assert shown.out or page.parent.name == "reference", "an example should show something"
     failures = [record for record in caplog.records if record.name == "quorate.failures"]
     assert len(failures) == INTENDED_FAILURES.get(page_id(page), 0)
+    assert not [record.getMessage() for record in caplog.records if record.name == "quorate.usage"]
     others = (caplog.handler.format(record) for record in caplog.records if record not in failures)
     assert "Traceback" not in shown.err + "".join(others)
 

@@ -21,6 +21,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.tracing import capture
+from quorate.core.usage_warnings import warn_once
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import concurrency_keys
@@ -117,7 +118,6 @@ class LocalRuns(Deliveries):
         self._of: dict[Activation, dict[str, RunExecution]] = {}
         self._patches: dict[tuple[type, str], set[str]] = {}
         """The names that each durable method has passed to `patched` on this host."""
-        self._warned: set[str] = set()
         self._resting = NO_TIMER
         self._starting = asyncio.Event()
         self._ties = count()
@@ -370,16 +370,12 @@ class LocalRuns(Deliveries):
         if method is None or not (method.policy.exclusive or method.policy.key_limit_runs):
             return run
         what, key = f"{activation.cls.kind}.{method.name}", concurrency_keys.agent_key(run.agent)
-        warning = ""
-        if not method.policy.exclusive:
-            warning = "" if run.key else UNUSED_LIMIT
-        elif run.key not in ("", key):
-            warning = OTHER_KEY
-        elif not (run.generation or any(map(kind_of, journal.steps))):
+        if not (method.policy.exclusive or run.key):
+            warn_once(("key_limit", what), f"{what} {UNUSED_LIMIT}")
+        elif method.policy.exclusive and run.key not in ("", key):
+            warn_once(("exclusive", what), f"{what} {OTHER_KEY}")
+        elif not (run.key or run.generation or any(map(kind_of, journal.steps))):
             run = run._replace(key=key, key_limit_runs=1)
-        if warning and what not in self._warned:
-            self._warned.add(what)
-            self._context.on_problem(f"{what} {warning}")
         return run
 
     def _needs_slot(self, journal: Journal, run: RunRow) -> bool:

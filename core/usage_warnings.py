@@ -1,0 +1,32 @@
+"""Warns of a program that loses data or gets a wrong result, although it breaks no rule.
+
+Such a program must keep working, so nothing is raised. A warning is logged at the moment of harm,
+once for each process and subject, and names the remedy. A correct program sees none.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Hashable
+from typing import Final
+
+SUBJECTS_MAX: Final = 1024
+"""Beyond this many, the oldest subject is forgotten, and can be warned of again."""
+
+log = logging.getLogger("quorate.usage")
+warned: dict[Hashable, None] = {}
+
+
+def warn_once(subject: Hashable, text: str) -> None:
+    """Log a warning, unless this process has logged one about the same subject.
+
+    Args:
+        subject: The kind of mistake and its place in the program, such as a class and a method.
+            It must not contain the name of an agent or an ID, of which there can be millions.
+        text: What has happened, and the remedy.
+    """
+    if subject not in warned:
+        warned[subject] = None
+        if len(warned) > SUBJECTS_MAX:
+            warned.pop(next(iter(warned)), None)
+        log.warning("%s", text)
