@@ -29,4 +29,4 @@ def warn_once(subject: Hashable, text: str) -> None:
         warned[subject] = None
         if len(warned) > SUBJECTS_MAX:
             warned.pop(next(iter(warned)), None)
-        log.warning("%s", text)
+        log.warning("%s (logged once)", text)

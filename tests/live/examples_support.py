@@ -34,6 +34,8 @@ def running(folder, *words, **environment):
         finally:
             process.kill()
             process.wait()
+        log.seek(0)
+        assert "(logged once)" not in log.read(), "the example has caused a usage warning"
 
 
 def wait_for(found, what):
