@@ -121,4 +121,10 @@ def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
     records = group.machine.kv_rows(rows.step_key(id_, rows.WARNING), rows.STEPS)
     steps = filter(None, (rows.read_step(record.value) for record in records))
     texts = [codec.decode_value(step.value) for step in islice(steps, WARNINGS_MAX)]
+    if run.may_be_orphaned:  # no agent was left to report its attempts: see `doubtful_steps.py`
+        prefix = rows.step_key(id_, rows.ATTEMPT)
+        for record in islice(group.machine.kv_rows(prefix, rows.STEPS), WARNINGS_MAX):
+            text = f"step {record.key.removeprefix(prefix)!r} "
+            if rows.read_step(record.value) and not any(one.startswith(text) for one in texts):
+                texts.append(f"{text}was interrupted, so it is not undone: check for its effect")
     return "; ".join(texts) or None
