@@ -110,6 +110,17 @@ class Bindings:
         answer = await self._propose(command, size_bytes, timeout, f"bind agent {name!r}")
         return results.agent_of(answer[1])
 
+    async def restart(self, record: AgentRecord, timeout: float) -> None:
+        """Unplace a failed agent, so that the leader places it again, with its state.
+
+        This does nothing if the agent has another epoch by now. Raises `NotFound`.
+        """
+        assert record.status == "failed", "any other agent may be running"
+        command = commands.agent_bind(record.name, record.epoch, "", 0, "move")
+        _, _, answer = await self._group.propose(command, len(record.name) + 32, timeout)
+        if answer[1] != "stale_epoch":
+            results.raise_for(answer, f"restart agent {record.name!r}")
+
     async def stop(
         self,
         name: str,

@@ -396,6 +396,28 @@ async def stop(call: Call, request: StopAgent) -> Stopped:
     return Stopped(request.name)
 
 
+class Restarted(Struct):
+    restarted: bool
+
+
+@Operation(
+    "agents.restart",
+    f"POST {AGENT}/restart",
+    python="Agents.restart",
+    client="agents.restart",
+    command=Command(
+        "agent restart",
+        "name",
+        show=lambda body, args: (
+            f"{args.name} is {'restarted' if body['restarted'] else 'not marked as failed'}"
+        ),
+    ),
+)
+async def restart(call: Call, request: OneAgent) -> Restarted:
+    """Restart a failed agent with its state."""
+    return Restarted(await call.host.agents.restart(request.name, **call.change))
+
+
 class StopMatching(Struct):
     text: Annotated[Word, "A substring of the names, or a pattern with *"]
     reason: Reason = BY_AN_OPERATOR

@@ -112,6 +112,9 @@ class RemoteAgents(Agents):
     ) -> int:
         return await self._transport.order("agents.stop_matching", text, reason, **change)
 
+    async def restart(self, name: str, **change: Unpack[WriteKeywords]) -> bool:
+        return await self._transport.order("agents.restart", name, **change)
+
     async def move(
         self, name: str, to: str, strategy: str | None = None, **change: Unpack[WriteKeywords]
     ) -> Location:

@@ -91,8 +91,11 @@ def error_of(name: str, reason: str) -> StartFailed:
 
 def is_supervised_start(machine: Machine, record: AgentRecord) -> bool:
     """Return whether the agent is a supervisor's child that has not finished its start."""
-    if record.status != "starting":
-        return False
+    return record.status == "starting" and is_supervised(machine, record)
+
+
+def is_supervised(machine: Machine, record: AgentRecord) -> bool:
+    """Return whether the agent is a supervisor's child."""
     names = (one.removeprefix("agent:") for one in record.owners if one.startswith("agent:"))
     return any(
         owner is not None and owner.kind == BUILT_IN and "children" in spec_of(owner.spec).args

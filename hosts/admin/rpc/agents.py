@@ -203,6 +203,10 @@ async def stop_matching(call: Call, id_: str | None, text: str, reason: str) -> 
     return await call.host.agents.stop_matching(text, reason, **call.change(id_))
 
 
+async def restart(call: Call, id_: str | None, name: str) -> bool:
+    return await call.host.agents.restart(name, **call.change(id_))
+
+
 async def move(call: Call, id_: str | None, name: str, to: str, strategy: str | None) -> Any:
     return await call.host.agents.move(name, to, strategy, **call.change(id_))
 

@@ -36,6 +36,7 @@ from quorate.hosts.agents.activation.handled_tells import HandledTells
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.turn_runner import start_shared
 from quorate.hosts.agents.activation.yielding import TurnGate
+from quorate.hosts.model.failed_agents import REMEDY
 from quorate.hosts.model.failed_starts import reason_of
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 from quorate.hosts.model.log_context import belong_to
@@ -165,10 +166,7 @@ class Activations:
         if not self.may_act():
             raise Fenced(f"host {me!r} cannot be sure that it may run its agents")
         if record.status == "failed":
-            raise StartFailed(
-                f"agent {target!r} is marked as failed; start it with on_conflict='replace' to "
-                "recover it"
-            )
+            raise StartFailed(f"agent {target!r} is marked as failed: {REMEDY}")
         if self._failed_starts.get(target) == record.epoch:
             raise StartFailed(f"agent {target!r} did not start, and is being stopped")
         for gate in self.gates:

@@ -38,6 +38,7 @@ from quorate.hosts.model.crashes import (
     read_record,
     survival_key,
 )
+from quorate.hosts.model.failed_agents import pause_key
 from quorate.hosts.model.failed_starts import is_supervised_start
 from quorate.hosts.model.leader_task import LeaderTask
 
@@ -426,6 +427,8 @@ class _Collector(LeaderTask):
             agent = machine.agent(record.agent)
             if agent is None or agent.life != record.life:
                 return True
+            if agent.status == "failed" and row.key == pause_key(agent.life):
+                return False  # however late the next call comes, it needs this row
         is_running = machine.lease(record.lease) is not None
         return not is_running and record.at_ms < self._group.time.now_ms() - KEPT_S * 1000
 

@@ -301,7 +301,8 @@ class Agents(PublicApi):
                 `AgentLost`. The owner must be a session whose `async with` block is running.
             on_conflict: What to do if the name is in use. `"fail"` raises `NameTaken`.
                 `"use_existing"` adds the owners to the existing agent and returns its proxy.
-                `"replace"` stops the existing agent.
+                `"replace"` stops the existing agent, which deletes its state unless its class sets
+                `keep_state`.
             on_orphan: What to do when the last owner is gone: `"stop"` the agent, let it
                 `"continue"`, or have its owner's owners `"adopt"` it.
             resources: The amounts to reserve on its host, such as `{"memory_mb": 64}`.
@@ -632,6 +633,36 @@ class Agents(PublicApi):
                 stopped += sum(await _all(work))
             after = page[-1].name
         return stopped
+
+    async def restart(self, name: str, **change: Unpack[WriteKeywords]) -> bool:
+        """Restart an agent that is marked as failed. It keeps its state, owners and reminders.
+
+        This also ends the quarantine of an agent that has crashed its hosts.
+
+        Args:
+            name: The name of the agent.
+            **change: `timeout` in seconds, `request_id` and `retry`.
+
+        Returns:
+            Whether the agent was marked as failed. If it was not, nothing is changed.
+
+        Raises:
+            AgentNotFound: The agent does not exist.
+            Unavailable: The cluster did not answer in time.
+        """
+        self._until(change.get("timeout"))
+
+        async def attempt(left_s: float) -> bool:
+            until = self._now() + left_s
+            await self._remote.catch_up(until)
+            record = self._directory.lookup(check_name(name))
+            if record is None:
+                raise AgentNotFound(f"agent {name!r} does not exist")
+            if is_failed := record.status == "failed":
+                await self._bindings.restart(record, max(0.0, until - self._now()))
+            return is_failed
+
+        return await self._group.once.again(attempt, **change)
 
     # --- moving -----------------------------------------------------------------------------------
 

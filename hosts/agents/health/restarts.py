@@ -2,7 +2,8 @@
 
 A running agent gets a new epoch before its restart, which
 fences its old instance. Its messages wait meanwhile. An agent that exceeds the limit stays `failed`
-in the Raft group until it is retried, and keeps its name, owners and state.
+in the Raft group until a call or an operator restarts it (see `model/failed_agents.py`), and keeps
+its name, owners and state.
 """
 
 from __future__ import annotations
@@ -27,11 +28,13 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
+from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
 from quorate.core.retry_policy import retry_after_s
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error
-from quorate.hosts.model import failed_starts
+from quorate.hosts.model import failed_agents, failed_starts
+from quorate.hosts.model.crashes import CRASHES
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -142,7 +145,8 @@ class Restarts:
         elif wait_s is None and not (has_run and _is_permanent(error)):
             wait_s = self._next_s(activation)
         if wait_s is None:
-            self._give_up(activation, describe_error(error))
+            # `TooManyCrashes` is permanent too, so a crasher stays in quarantine.
+            self._give_up(activation, describe_error(error), may_pass=not _is_permanent(error))
         else:
             self._later(activation, describe_error(error), wait_s, fresh=False)
 
@@ -261,18 +265,28 @@ class Restarts:
 
     # --- marking as failed ------------------------------------------------------------------------
 
-    def _give_up(self, activation: Activation, why: str) -> None:
+    def _give_up(self, activation: Activation, why: str, *, may_pass: bool = False) -> None:
+        """Mark the agent as failed. If the cause `may_pass`, a later call can restart it."""
         self._counts["given_up"] += 1
         name, epoch = activation.name, activation.epoch
-        self.context.on_problem(
-            f"agent {name!r} is marked as failed and will not be restarted: {why}"
-        )
+        key = failed_agents.pause_key(activation.life)
+        # A restart would skip an unfinished repair, and would evade a supervisor's policy.
+        needs_repair = self._repairs.pop((name, activation.life), None)
+        is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)
+        if may_pass and not (needs_repair or is_supervised):
+            pause = failed_agents.next_pause(self._group, activation.record)
+            outlook = "until a later call restarts it"
+        else:
+            pause = commands.delete(key, CRASHES)
+            outlook = "and will not be restarted"
+        self.context.on_problem(f"agent {name!r} is marked as failed {outlook}: {why}")
         self.context.error_log.succeeded(_activating(name))
-        self._repairs.pop((name, activation.life), None)
         self._record_failure(activation, why)
 
         async def tell() -> None:
             try:
+                if may_pass or self._group.machine.kv_get(key, CRASHES):
+                    await self._group.propose(pause, 1000, CALL_TIMEOUT_S)
                 await self.bindings.update(name, epoch, status="failed", timeout=CALL_TIMEOUT_S)
             except QuorateError as error:
                 self.context.on_problem(f"agent {name!r} could not be marked as failed: {error}")

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
@@ -22,11 +23,12 @@ from quorate.core.errors import (
     Fenced,
     Moved,
     NotCommitted,
+    NotFound,
     Overloaded,
     Partitioned,
     QuorateError,
-    StartFailed,
     Timeout,
+    Unavailable,
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.overload_errors import MailboxTimeout, OverloadTimeout
@@ -38,6 +40,7 @@ from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S, Flushe
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
+from quorate.hosts.model.failed_agents import check_pause_over
 from quorate.hosts.model.message import TELL_KEPT_S, WAITING_BYTES_MAX, Message, Sender
 from quorate.hosts.model.names import home_of
 
@@ -74,6 +77,7 @@ class MessageRouter:
         self._group = context.group
         self._clock = context.group.clock.monotonic
         self._directory = parts.directory
+        self._bindings = parts.bindings
         self._may_act = parts.lease.valid
         self._envelopes = parts.envelopes
         self._activation_for = parts.activations.activation_for
@@ -111,7 +115,12 @@ class MessageRouter:
         record, kind = self._directory.lookup(target), _wanted_kind(message)
         # A hold confirms the mismatch, because this host's record may be outdated.
         is_other_class = kind and self._directory.class_error(target, kind)
-        if record is not None and self._directory.runs(record) and not is_other_class:
+        if (
+            record
+            and record.status != "failed"
+            and self._directory.runs(record)
+            and not is_other_class
+        ):
             route = self.routes.get(target)
             if route is None or route.host == record.host or route.quiet:
                 self.send_to(target, record.host, record.epoch, message)
@@ -384,7 +393,11 @@ class MessageRouter:
             if record is None:
                 raise AgentNotFound(f"agent {target!r} does not exist")
         if record.status == "failed":
-            raise StartFailed(f"agent {target!r} is marked as failed: see `describe`")
+            check_pause_over(self._group, record)
+            with suppress(NotFound, Unavailable):  # the next lookup shows what has happened
+                await self._bindings.restart(record, max(AGAIN_S, until - self._clock()))
+            await directory.wait(target, min(until, self._clock() + AGAIN_MAX_S))
+            return "", 0
         if self._context.cut_off():
             instead = self._stand_in(record)
             if instead is not None:

@@ -103,6 +103,7 @@ REFUSED: dict[str, Callable[[Host], Awaitable[Any]]] = {
     "cache": lambda h: h.cache("x").get_or_compute("x", lambda: 1),
     "agents.start": lambda h: h.agents.start(Counter, "x"),
     "agents.stop": lambda h: h.agents.stop("counter"),
+    "agents.restart": lambda h: h.agents.restart("counter"),
     "agents.stop_matching": lambda h: h.agents.stop_matching("count"),
     "agents.spawn": lambda h: h.agents.spawn(Counter),
     "agents.drain": lambda h: h.agents.drain(),

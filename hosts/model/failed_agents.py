@@ -1,0 +1,56 @@
+"""Decides when a call may restart an agent that is marked as failed.
+
+Only an agent whose activation kept raising has a pause, which is stored among the crash records so
+that it outlives the host. Every other failed agent waits for an operator or its supervisor.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from quorate.core.errors import StartFailed
+from quorate.core.machine import commands
+from quorate.core.retry import backoff_s
+from quorate.hosts.model.crashes import CRASHES, GIVEN_UP, CrashRecord, read_record
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.core.machine.records import AgentRecord
+
+PAUSE_FIRST_S: Final = 2.0
+PAUSE_MAX_S: Final = 60.0
+PAUSE_RESET_MS: Final = 600_000
+"""A failure this long after the last pause has the first pause again."""
+REMEDY: Final = "fix the cause, then restart it with its state: agents.restart(name)"
+
+
+def pause_key(life: int) -> str:
+    """Return the key of an incarnation's pause: its end is `at_ms`, and its number `crashes`."""
+    return f"pause {life}"
+
+
+def next_pause(group: Group, record: AgentRecord) -> commands.Command:
+    """Return the write that starts a pause, which is twice as long as the last one."""
+    key = pause_key(record.life)
+    now_ms = group.time.now_ms()
+    count = 1
+    row = group.machine.kv_get(key, CRASHES)
+    if row and now_ms - (last := read_record(row.value)).at_ms < PAUSE_RESET_MS:
+        count += last.crashes
+    end_ms = now_ms + int(1000 * backoff_s(count, PAUSE_FIRST_S, PAUSE_MAX_S))
+    pause = CrashRecord(record.name, record.life, end_ms, count)
+    return commands.put_stamped(key, pause.encode(), 0, CRASHES)
+
+
+def check_pause_over(group: Group, record: AgentRecord) -> None:
+    """Raise `StartFailed`, unless a call may restart this failed agent now."""
+    row = group.machine.kv_get(pause_key(record.life), CRASHES)
+    crashed = group.machine.kv_get(GIVEN_UP, CRASHES)
+    # An earlier release leaves an old pause behind when it quarantines the agent after a failover.
+    if row is None or (crashed and row.mod_revision < min(crashed.mod_revision, record.epoch)):
+        raise StartFailed(f"agent {record.name!r} is marked as failed: see `describe`, {REMEDY}")
+    if (left_ms := read_record(row.value).at_ms - group.time.now_ms()) > 0:
+        raise StartFailed(
+            f"agent {record.name!r} is marked as failed, because its activation kept failing: see "
+            f"`describe`; a call in {left_ms / 1000:.1f} s or later restarts it with its state"
+        )
