@@ -55,6 +55,7 @@ from quorate.hosts.model.message import (
     WAIT_S,
     WAITING_BYTES_MAX,
 )
+from quorate.hosts.model.old_retries import OLD_RETRY, warn_of_old_retry
 from quorate.hosts.model.signatures import Signature
 
 Call = tuple[str, str, Args, Named, "Named | None"]
@@ -181,6 +182,8 @@ class RemoteCalls:
         target, method, args, kwargs, options = call
         options, known = split_type_info(options, args, kwargs)
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
+        if work := travel.pop(OLD_RETRY, None):
+            warn_of_old_retry(work, method)
         wait_s = travel.pop(WAIT_S, 0)
         if travel.pop(PATIENT, False):
             travel[PATIENT_OPTION] = int(1000 * min(max(0, wait_s), TIMEOUT_MAX_S))

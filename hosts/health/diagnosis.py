@@ -661,8 +661,8 @@ def _of_agents(found: Findings) -> Iterator[DetectedProblem]:
         names = ", ".join(map(repr, agents["failed_names"]))
         more = " and others" if agents["failed"] > len(agents["failed_names"]) else ""
         remedy = (
-            "`quorate agent list --status failed` lists them all. Fix the cause, then stop and "
-            "start each agent."
+            "`quorate agent list --status failed` lists them all. Fix the cause, then run "
+            "`quorate agent restart NAME`, which keeps the agent's state."
         )
         yield DetectedProblem("agents_failed", [], what, remedy, names + more)
 

@@ -16,16 +16,20 @@ from quorate.core.background_calls import call_context
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.tasks import start_task
 from quorate.core.tracing import CARRIED, in_use
+from quorate.core.usage_warnings import warn_once
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
+from quorate.hosts.agents.runs.replay.argument_checksum import checksum
+from quorate.hosts.agents.state.deduplication import Answer
 from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import MIN_VERSION, NO_ARGUMENTS, Message
+from quorate.hosts.model.old_retries import OLD_RETRY, warn_of_old_retry
 from quorate.hosts.model.turn import (
     COMMITTING,
     ENDED,
@@ -80,6 +84,13 @@ async def run_exclusive(
             _break_off(activation, turn, error)
             raise
         label_error(turn, value)
+        if activation.stop_reason is not None and turn.buffer and turn.buffer.has_writes:
+            warn_once(
+                ("stop before an error", activation.cls.kind, message.method),
+                f"agent {activation.name!r}, {message.method}: the turn failed after self.stop(), "
+                "so its writes are discarded and the agent still stops: call self.stop() last, "
+                "and return instead of raising",
+            )
         activation.roll_back(turn)
     finally:
         if turn.earlier_commit is not None:
@@ -260,6 +271,7 @@ async def run_method(
         await (pending.ended.wait() if turn.shared else pending.flush())
         await activation.wait_for_ownership(turn)
     request_id = None
+    arguments = 0
     if message.options is not None:
         activation.host.handled_tells.check(message)
         if MIN_VERSION in message.options and method and not method.durable:  # it was not parked
@@ -269,6 +281,8 @@ async def run_method(
             names = method.names if method else ()
             until = activation.host.now() + COMMIT_TIMEOUT_S
             first = await activation.state.once().find(request_id, message.method, names, until)
+            if method and not method.durable and "kept_s" not in message.options:
+                arguments = _check_request(activation, message, first)
             if first is not None:
                 return first.value
 
@@ -292,7 +306,7 @@ async def run_method(
     if is_checked and message.kind == "ask" and not is_simple(value):
         value = isolated_answer(value, f"agent {activation.name!r}, {message.method}")
     if request_id is not None:
-        activation.state.once().keep(request_id, value, turn)
+        activation.state.once().keep(request_id, value, turn, arguments)
     if turn.buffer is not None or turn.marks:
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
         is_busy = has_waited or activation.mailbox.queue
@@ -302,6 +316,23 @@ async def run_method(
     elif not activation.holds:  # another activation may have made the result stale
         await activation.wait_for_ownership(turn)
     return value
+
+
+def _check_request(activation: Activation, message: Message, first: Answer | None) -> int:
+    """Warn if the caller's own request ID is misused, and return the checksum of the arguments."""
+    assert message.options is not None
+    arguments = checksum((*message.args, *message.kwargs.values()))
+    if first is None:
+        if work := message.options.get(OLD_RETRY):
+            warn_of_old_retry(work, message.method)
+    elif first.arguments not in (0, arguments):
+        warn_once(
+            ("reused request ID", activation.cls.kind, message.method),
+            f"agent {activation.name!r}, {message.method}: request ID "
+            f"{message.options['request_id']!r} was already used with other arguments, so this "
+            "call did not run and got the first result: give each request its own request_id",
+        )
+    return arguments
 
 
 def _call(activation: Activation, turn: Turn, method: Method) -> Any:

@@ -13,6 +13,7 @@ from quorate.core.errors import NotCommitted, UsageError
 from quorate.core.machine.commands import CLASS_REQUIREMENT_VERSION
 from quorate.core.retry import retry_of
 from quorate.hosts.model.message import MIN_VERSION
+from quorate.hosts.model.old_retries import OLD_RETRY, old_retry
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -98,4 +99,6 @@ def with_options(present: Mapping[str, Any] | None, given: Mapping[str, Any]) ->
     for name, value in given.items():
         if value is not None:
             merged[name] = CHECKS[name](value)
+    if given.get("request_id") and (work := old_retry.get()):
+        merged[OLD_RETRY] = work
     return merged

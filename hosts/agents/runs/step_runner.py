@@ -44,6 +44,7 @@ from quorate.hosts.agents.state.reads import out_of_reach
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
 from quorate.hosts.model.log_context import working
+from quorate.hosts.model.old_retries import old_retry
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.call_user_code import (
     Outcome,
@@ -363,6 +364,7 @@ class StepRunner:
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),
+            old_retry.set(self._journal.old_retry(job.began_ms)),
             step_owner.set(None if job.call.is_internal else self._activation),
         )
         turn_s = self._activation.cls.cls.turn_timeout_s if stop is None else None

@@ -245,6 +245,10 @@ class TurnBuffer:
     def has_local(self) -> bool:
         return bool(self.puts or self.drafts)
 
+    @property
+    def has_writes(self) -> bool:
+        return bool(self.strong or self.rows) or self.has_local
+
     # --- writing ----------------------------------------------------------------------------------
 
     def put(self, key: str, value: bytes | None, asked: WriteSpec) -> TurnReceipt:

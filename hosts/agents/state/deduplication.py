@@ -26,6 +26,7 @@ from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.generators import STREAM
+from quorate.hosts.model.old_retries import REQUEST_ID_KEPT_MS
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -33,12 +34,14 @@ if TYPE_CHECKING:
     from quorate.hosts.model.turn import Turn
 
 NAMESPACE: Final = "quorate.requests"
-KEPT_S: Final = 3600.0
+KEPT_S: Final = REQUEST_ID_KEPT_MS / 1000
 """A request ID that the caller chose is remembered for this long after its result."""
 REQUESTS_MAX: Final = 100_000
 REQUESTS_BYTES_MAX: Final = 64 << 20
 """The limits on one agent's stored results. Beyond them, new requests with an ID are rejected."""
 ANSWER_BYTES_MAX: Final = 1 << 20
+CHECKSUM_VERSION: Final = 11
+"""Hosts below this command version cannot read a row with a checksum."""
 PAGE_ROWS: Final = 64
 PAUSE_S: Final = 0.01
 CALL_S: Final = 5.0
@@ -48,6 +51,8 @@ class Answer(NamedTuple):
     """The result of the first request with this ID."""
 
     value: Any
+    arguments: int = 0
+    """The checksum of its arguments, or 0 if that was not stored."""
 
 
 def release_name(request_id: str) -> str:
@@ -142,13 +147,13 @@ class StoredResults:
         record = group.machine.kv_get(self._key(id_), NAMESPACE)
         row = None if record is None else _row(record.value)
         if row is not None:
-            _, first, answer = row
+            _, first, answer, *more = row
             if first != method and first not in names:
                 raise UsageError(
                     f"agent {agent!r}: request ID {id_!r:.60} was already used for {first!r}, not "
                     f"{method!r}: give each request its own ID"
                 )
-            return Answer(codec.decode_value(answer))
+            return Answer(codec.decode_value(answer), *more[:1])
         kept, sizes, now_ms = self._kept, self._sizes, group.time.now_ms()
         while kept and (kept[0][0] < now_ms or kept[0][1] not in sizes):
             sizes.discard(heapq.heappop(kept)[1])
@@ -160,8 +165,8 @@ class StoredResults:
             )
         return None
 
-    def keep(self, id_: str, value: object, turn: Turn) -> None:
-        """Add the result to the turn's commit. Raises `UsageError` if it cannot be stored."""
+    def keep(self, id_: str, value: object, turn: Turn, arguments: int = 0) -> None:
+        """Add the result and the arguments' checksum to the turn's commit. Raises `UsageError`."""
         method, options = turn.message.method, turn.message.options or {}
         kept_s = min(KEPT_S, float(options.get("kept_s", KEPT_S)))
         what = f"agent {self._progress.keys.agent!r}, {method}"
@@ -169,7 +174,8 @@ class StoredResults:
         group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
         end_ms = group.time.now_ms() + int(kept_s * 1000)
         buffer = cast(_StateHolder, turn.activation).state.begin(turn)
-        buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer]))
+        more = [arguments] if arguments and group.may_use(CHECKSUM_VERSION) else []
+        buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer, *more]))
         buffer.result_bytes = len(answer)
         heapq.heappush(self._kept, (end_ms, key))
         sizes.total_bytes += len(answer) - sizes.get(key, 0)  # an earlier commit may have failed
@@ -194,10 +200,10 @@ def encoded(value: object, what: str) -> bytes:
     return answer
 
 
-def _row(data: bytes) -> tuple[int, str, bytes] | None:
-    """Decode a row into (expiry time, method, result)."""
+def _row(data: bytes) -> list[Any] | None:
+    """Decode a row into [expiry time, method, result], which a checksum may follow."""
     row = read_stamped(data)[1]
-    return None if row is None else tuple(codec.loads(row))
+    return None if row is None else codec.loads(row)
 
 
 async def forget_old(group: Group, now_ms: int) -> int:

@@ -1,0 +1,287 @@
+"""Agents and runs recover from, report or warn of what would otherwise be a silent loss."""
+
+import asyncio
+from contextlib import aclosing
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.chaos.virtual.cluster import run as run_for_hours
+from quorate.hosts.agents.runs.rows import RunRow
+from quorate.hosts.agents.state import deduplication
+from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.model import failed_agents
+from tests.async_tests import run_test
+from tests.hosts.agents.runs.hosts import one_on_b, pause
+
+OUTAGE: list[Exception] = []
+UNDONE: list[str] = []
+
+
+@pytest.fixture(autouse=True)
+def nothing_broken():
+    OUTAGE.clear()
+    UNDONE.clear()
+
+
+async def act(seconds=0):
+    await pause(seconds)
+    return "receipt"
+
+
+async def undo(result):
+    UNDONE.append(result)
+
+
+class Account(quorate.Agent):
+    consistency = "strong"
+    idle_after_s = 5
+
+    async def on_activate(self):
+        if OUTAGE:
+            raise OUTAGE[0]
+
+    async def add(self, cents):
+        balance = await self.state.get("balance", default=0) + cents
+        await self.state.put("balance", balance)
+        return balance
+
+    async def close(self, writes, raises):
+        if writes:
+            await self.add(1)
+        await self.stop()
+        if raises:
+            raise ValueError("closed")
+
+    async def lines(self):
+        await self.add(1)
+        for line in range(3):
+            await pause(1)
+            yield line
+        await pause(1)
+
+    async def lines_then_write(self):
+        yield 2
+        await pause(1)
+        await self.state.put("balance", 1)
+
+    async def lines_without_write(self):
+        yield 2
+        await pause(1)
+
+
+class Shop(quorate.Agent):
+    @quorate.durable
+    async def order(self):
+        await quorate.step("log", act)
+        await quorate.step("charge", act, undo=undo)
+        await quorate.step("ship", act, 500, undo=undo)
+
+    @quorate.durable
+    async def refund(self):
+        await quorate.step("credit", self.credit)
+
+    async def credit(self):
+        await self.agents.get(Account, "ann").options(request_id="refund-7").add(100)
+        if UNDONE == []:
+            raise ConnectionError("the mail server is down")
+
+
+async def fail(account, error):
+    await account.add(500)
+    await pause(10)
+    OUTAGE.append(error)
+    with pytest.raises(quorate.StartFailed):
+        await account.add(0)
+    await pause(4)
+
+
+# --- failed agents --------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("loses_host", [False, True])
+async def test_a_call_restarts_a_failed_agent_after_a_growing_pause(loses_host):
+    async with one_on_b(Account) as (cluster, account):
+        await fail(account, ConnectionError("down"))
+        assert cluster.hosts["a"].agents.look("one").status == "failed"
+        with pytest.raises(quorate.StartFailed, match=r"a call in [01]\.\d s"):
+            await account.add(0)
+        await pause(2)
+        with pytest.raises(quorate.StartFailed, match="down"):
+            await account.add(0)
+        await pause(4)
+        with pytest.raises(quorate.StartFailed, match=r"a call in [23]\.\d s"):
+            await account.add(0)
+        OUTAGE.clear()
+        host = cluster.hosts["a"].agents.look("one").host
+        other = next(one for name, one in cluster.hosts.items() if name != host)
+        if loses_host:
+            await cluster.kill(host)
+        await pause(30)
+        assert await other.agents.get("one").add(0) == 500
+
+
+@pytest.mark.parametrize("error", [quorate.TooManyCrashes("crashed"), quorate.UsageError("wrong")])
+async def test_only_an_operator_restarts_after_a_permanent_failure(error):
+    async with one_on_b(Account) as (cluster, account):
+        agents = cluster.hosts["a"].agents
+        await fail(account, ConnectionError("down"))  # its pause must not outlast it
+        OUTAGE[0] = error
+        await pause(5)
+        with pytest.raises(quorate.StartFailed):
+            await account.add(0)
+        OUTAGE.clear()
+        await pause(70)
+        with pytest.raises(quorate.StartFailed, match=r"agents\.restart"):
+            await account.add(0)
+        assert await agents.restart("one")
+        assert await account.add(0) == 500
+        assert not await agents.restart("one")
+        with pytest.raises(quorate.AgentNotFound):
+            await agents.restart("nobody")
+
+
+# --- runs without their agent ---------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_a_run_whose_agent_has_stopped_names_its_steps(is_replaced):
+    async with one_on_b(Shop) as (cluster, shop):
+        host = cluster.hosts["a"]
+        run = await host.runs.start(shop.order())
+        await pause(1)
+        assert run.not_undone() == []
+        await host.agents.stop("one")
+        await pause(0 if is_replaced else 40)
+        await host.agents.start(Shop, "one")
+        with pytest.raises(quorate.AgentNotFound):
+            await run
+        assert run.not_undone() == ["charge"]
+        assert "step 'ship' was interrupted" in run.describe()["warning"]
+        await pause(3)
+        await run.cancel()
+        await pause(5)
+        assert (run.status, run.not_undone(), UNDONE) == ("failed", [], ["receipt"])
+        assert run.describe()["warning"].count("step 'ship'") == 1
+
+
+# --- request IDs ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("wait_s", "warnings"), [(60, 0), (4000, 1)])
+@pytest.mark.runner(run=run_for_hours)
+async def test_an_old_retried_run_warns(usage_log, wait_s, warnings):
+    async with VirtualCluster.local(1) as cluster:
+        shop = await cluster.hosts["a"].agents.start(Shop, "shop")
+        run = await cluster.hosts["a"].runs.start(shop.refund())
+        await asyncio.gather(run, return_exceptions=True)
+        await pause(wait_s)
+        UNDONE.append("the mail server is up")
+        await run.retry()
+        await run
+        assert sum("a run of 'refund' is retried" in text for text in usage_log()) == warnings
+
+
+@pytest.mark.parametrize(("delay_s", "wait_s", "balance"), [(4000, 1, 100), (0, 4000, 200)])
+@pytest.mark.runner(run=run_for_hours)
+async def test_a_retried_job_warns_if_its_id_is_forgotten(usage_log, delay_s, wait_s, balance):
+    async with VirtualCluster.local(1) as cluster:
+        account = await cluster.hosts["a"].agents.start(Account, "one")
+
+        async def refund(cents):
+            await account.options(request_id=quorate.request_id.get()).add(cents)
+            if not UNDONE:
+                raise ConnectionError("the mail server is down")
+
+        queue = cluster.hosts["a"].queue("refunds")
+        worker = asyncio.create_task(queue.work(refund))
+        job = await queue.put(100, delay=delay_s)
+        await asyncio.gather(job, return_exceptions=True)
+        await pause(wait_s)
+        UNDONE.append("the mail server is up")
+        await job.retry()
+        await job
+        worker.cancel()
+        assert await account.add(0) == balance
+        assert len(usage_log()) == (balance == 200)
+
+
+async def test_an_id_with_other_arguments_warns(usage_log):
+    async with one_on_b(Account) as (_, account):
+        once = account.options(request_id="order-7")
+        assert [await once.add(5), await once.add(5), await once.add(cents=5)] == [5, 5, 5]
+        assert usage_log() == []
+        assert await once.add(-5) == 5
+        assert ["other arguments" in text for text in usage_log()] == [True]
+
+
+# --- discarded writes -----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("writes", [False, True])
+@pytest.mark.parametrize("raises", [False, True])
+async def test_an_error_after_a_stop_warns_of_lost_writes(usage_log, writes, raises):
+    async with one_on_b(Account) as (_, account):
+        await asyncio.gather(account.close(writes, raises), return_exceptions=True)
+        assert len(usage_log()) == (writes and raises)
+
+
+@pytest.mark.parametrize(
+    ("method", "last", "warnings"),
+    [
+        ("lines", 1, 0),
+        ("lines", 2, 1),
+        ("lines", None, 0),
+        ("lines_then_write", 2, 1),
+        ("lines_without_write", 2, 0),
+    ],
+)
+async def test_leaving_a_stream_at_its_last_item_warns(usage_log, method, last, warnings):
+    async with one_on_b(Account) as (_, account):
+        async with aclosing(getattr(account, method)()) as lines:
+            async for line in lines:
+                if line == last:
+                    break
+        assert await account.add(0) == (last is None)
+        assert len(usage_log()) == warnings
+
+
+# --- injected bugs --------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("bug", "test", "arguments"),
+    [
+        (
+            (failed_agents, "PAUSE_RESET_MS", 0),
+            test_a_call_restarts_a_failed_agent_after_a_growing_pause,
+            {"loses_host": False},
+        ),
+        (
+            (RunRow, "may_be_orphaned", False),
+            test_a_run_whose_agent_has_stopped_names_its_steps,
+            {"is_replaced": True},
+        ),
+        (
+            ("quorate.hosts.agents.runs.journal.REQUEST_ID_KEPT_MS", 1 << 50),
+            test_an_old_retried_run_warns,
+            {"wait_s": 4000, "warnings": 1},
+        ),
+        ((deduplication, "CHECKSUM_VERSION", 99), test_an_id_with_other_arguments_warns, {}),
+        (
+            (TurnBuffer, "has_writes", False),
+            test_an_error_after_a_stop_warns_of_lost_writes,
+            {"writes": True, "raises": True},
+        ),
+        (
+            (TurnBuffer, "has_writes", False),
+            test_leaving_a_stream_at_its_last_item_warns,
+            {"method": "lines", "last": 2, "warnings": 1},
+        ),
+    ],
+)
+def test_an_injected_bug_is_found(monkeypatch, usage_log, bug, test, arguments):
+    monkeypatch.setattr(*bug)
+    with pytest.raises(AssertionError):
+        run_test(test, usage_log=usage_log, **arguments)
