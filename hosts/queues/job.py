@@ -97,6 +97,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         self._data: bytes = shown["data"]
         self._taken = False
         self._has_lost_worker = "deaths" in shown
+        self._is_old_retry = "is_old_retry" in shown
         self._held_until: float = shown.get("held_until", 0.0)
         self._was_read = "status" in shown
         self.id: str = shown["id"]

@@ -39,6 +39,7 @@ from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, 
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import PageBudget
+from quorate.hosts.model.old_retries import REQUEST_ID_KEPT_MS
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
 from quorate.hosts.queues.legacy_workers import LegacyWorkers
@@ -432,6 +433,9 @@ class Jobs:
         }
         if row.key:
             view["key"] = row.key
+        is_retry = row.errors or row.deaths
+        if is_retry and self._group.time.now_ms() - row.at_us // 1000 > REQUEST_ID_KEPT_MS:
+            view["is_old_retry"] = True
         if row.deaths:
             is_suspect = row.is_suspect(self._group.machine.jobs.rules(queue).of_stage(row.stage))
             view.update(deaths=row.deaths, is_suspect=is_suspect, revision=row.revision)
