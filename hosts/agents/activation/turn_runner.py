@@ -22,8 +22,8 @@ from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, A
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
-from quorate.hosts.agents.runs.replay.argument_checksum import checksum
 from quorate.hosts.agents.state.deduplication import Answer
+from quorate.hosts.model.argument_checksum import checksum
 from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status

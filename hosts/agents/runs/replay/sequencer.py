@@ -16,7 +16,6 @@ from typing import Any, Final
 
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import LimitExceeded
-from quorate.hosts.agents.runs.replay.argument_checksum import checksum
 from quorate.hosts.agents.runs.replay.history import RACE_HINT, History
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
 from quorate.hosts.agents.runs.replay.requests import Request
@@ -26,6 +25,7 @@ from quorate.hosts.agents.runs.replay.tasks import BlockedOn, BodyTask, digest, 
 from quorate.hosts.agents.runs.replay.timeout import ReplayTimeout
 from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, Kind, StepRow, label
 from quorate.hosts.agents.runs.steps import last_step
+from quorate.hosts.model.argument_checksum import checksum
 
 RESULTS_AT_ONCE: Final = 50
 BUSY_S: Final = 0.01

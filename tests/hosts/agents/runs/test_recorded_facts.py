@@ -12,10 +12,10 @@ import quorate
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay import wait_for
-from quorate.hosts.agents.runs.replay.argument_checksum import checksum
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.rows import STEPS, step_key
+from quorate.hosts.model.argument_checksum import checksum
 from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.scripted import EFFECTS, KEYS, do, play, real_io, step, take_back
