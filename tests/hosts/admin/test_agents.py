@@ -248,6 +248,7 @@ def test_the_command_does_the_same(
     assert quorate("hosts", "labels", "a", "zone=north").split() == ["zone", "north"]
     assert quorate("hosts", "capacity", "a", "slots=2").split() == ["slots", "2.0"]
     assert json.loads(quorate("hosts", "get", "a", "--json"))["labels"] == {"zone": "north"}
+    assert "shop:1 is not marked as failed" in quorate("agent", "restart", "shop:1")
     assert "shop:1 is stopped" in quorate("agent", "stop", "shop:1")
     assert "0 agents moved" in quorate("host", "drain", "a")
     assert "a accepts agents again" in quorate("host", "undrain", "a")

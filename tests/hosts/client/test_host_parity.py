@@ -124,6 +124,7 @@ async def agents(one: Client) -> None:
     other = await one.agents.start(Shop, "shop/2", owner=shop, resources={"slots": 1})
     assert [await other.options(request_id="r", retry=2).note(1) for _ in "ab"] == [[1], [1]]
     await one.agents.update_meta("shop/2", {"a": 1})
+    assert await one.agents.restart("shop/2") is False
     assert [row.meta async for row in one.agents.list(limit=1)] == [None, {"a": 1}]
     assert (await one.agents.whereis("shop")).host == (await one.agents.describe("shop"))["host"]
     assert "notes" in str(await one.agents.inspect("shop/2"))
