@@ -414,7 +414,10 @@ class Restarted(Struct):
     ),
 )
 async def restart(call: Call, request: OneAgent) -> Restarted:
-    """Restart a failed agent with its state."""
+    """Restart a failed agent with its state.
+
+    Any other agent is unchanged, and `restarted` is false.
+    """
     return Restarted(await call.host.agents.restart(request.name, **call.change))
 
 

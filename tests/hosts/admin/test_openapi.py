@@ -102,6 +102,7 @@ async def _make(ask: Tour) -> None:
     await ask("POST /v1/dead-letters/{id}/retry", id="nothing", no=404)
     await ask("POST /v1/agents/{name}/move", {"to": "a"})
     await ask("PUT /v1/agents/{name}/meta", {"city": "Bern"})
+    await ask("POST /v1/agents/{name}/restart")
     await ask("PUT /v1/hosts/{id}/labels", {"zone": "eu"}, id="a")
     await ask("PUT /v1/hosts/{id}/capacity", {"slots": 100}, id="a")
     await ask("POST /v1/hosts/{id}/drain", {"undo": True}, id="a")
