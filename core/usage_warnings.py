@@ -7,6 +7,7 @@ once for each process and subject, and names the remedy. A correct program sees 
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Hashable
 from typing import Final
 
@@ -30,3 +31,10 @@ def warn_once(subject: Hashable, text: str) -> None:
         if len(warned) > SUBJECTS_MAX:
             warned.pop(next(iter(warned)), None)
         log.warning("%s (logged once)", text)
+
+
+def is_library(module: str) -> bool:
+    """Return whether a module is installed, or belongs to Python or quorate."""
+    package = module.partition(".")[0]
+    path = getattr(sys.modules.get(module), "__file__", None) or ""
+    return package == "quorate" or package in sys.stdlib_module_names or "-packages" in path

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeGuard, cast
 from quorate.core import codec, typed
 from quorate.core.errors import AgentError, QuorateError
 from quorate.core.typed.type_hints import class_hints, function_hints
+from quorate.core.usage_warnings import is_library, warn_once
 from quorate.core.value_checks import is_plain, writable
 
 # --------------------------------------------------------------------------------------------------
@@ -274,6 +275,8 @@ def details_of(error: BaseException) -> dict[str, Any]:
     is_own = not is_generated and kind.__module__.startswith("quorate.")
     if is_own and isinstance(error, QuorateError):
         return _own_details(error)
+    if not isinstance(error, QuorateError) and not is_library(kind.__module__):
+        _warn_of_hidden_attributes(error)
     attributes = attributes_of(error, skip=(_ORIGIN, *(_AGENT_ERROR_FIELDS if is_wrapped else ())))
     if isinstance(error, BaseExceptionGroup):
         attributes[_MESSAGE] = error.message
@@ -282,6 +285,18 @@ def details_of(error: BaseException) -> dict[str, Any]:
     # The first two classes of a generated one are itself and `_Rebuilt`.
     names = origin[1] if origin else class_names(kind)[2 if is_generated else 0 :]
     return {"classes": names, "attributes": encode_attributes(attributes)}
+
+
+def _warn_of_hidden_attributes(error: BaseException) -> None:
+    for name in _AGENT_ERROR_FIELDS:
+        with suppress(Exception):  # it has no such attribute, or the program's property fails
+            if getattr(error, name) not in (None, str(error)):
+                kind = class_name(type(error))
+                warn_once(
+                    ("hidden attribute", kind, name),
+                    f"the attribute {name!r} of {kind} does not reach the caller, which gets "
+                    f"AgentError.{name} in its place: rename the attribute",
+                )
 
 
 def _own_details(error: QuorateError) -> dict[str, Any]:
