@@ -1,25 +1,33 @@
 """Decides which snapshots of a fold are valid and which to keep.
 
 A snapshot is only a cache. It is keyed by the fold's name, version, code and initial state, so a
-changed fold never receives an old state. It is valid only if all other events sort after those that
-it includes. A late event after a network partition therefore makes a snapshot unusable, but never
-makes a result wrong.
+changed fold never receives an old state. The code includes the functions and constants that it
+refers to. A snapshot is valid only if all other events sort after those that it includes.
+A late event after a network partition therefore makes it unusable, but never makes a result wrong.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from decimal import Decimal
 from hashlib import blake2b
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.events.event import Event, Version, counted, covers
 from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.usage_warnings import is_library
 
 FORMAT: Final = 1
 SLOTS: Final = 4
 STATE_BYTES_MAX: Final = 512 * 1024
+_CONSTANTS: Final = (bool, int, float, str, bytes, Decimal)
+_WRAPPED: Final = ("__wrapped__", "__func__", "__self__", "func", "fget")
+"""Where decorators, methods, `partial` and properties keep their function."""
+_CLASS_NOTES: Final = ("__doc__", "__firstlineno__")
+"""These do not affect a result, and a generated docstring can contain an address."""
 
 FoldFunction = Callable[[Any, Event], Any]
 """A synchronous function from (state, event) to the next state. It may mutate the state."""
@@ -56,23 +64,68 @@ def fold_id(
     for part in (own, str(version), view):
         hashed.update(part.encode() + b"\0")
     hashed.update(initial + b"\0")
-    method = fold if hasattr(fold, "__code__") else type(fold).__dict__.get("__call__")
-    code = getattr(method, "__code__", None)
-    if isinstance(code, CodeType):
-        _hash_code(hashed, code)
+    _hash_reachable(hashed, fold)
     return hashed.hexdigest()
 
 
-def _hash_code(hashed: Any, code: CodeType) -> None:
+def _hash_reachable(hashed: Any, fold: FoldFunction) -> None:
+    """Hash the program's code that a fold refers to, in an order that every process shares."""
+    package = f"{getattr(fold, '__module__', '')}".partition(".")[0]
+    pending: list[Any] = [fold]
+    seen: set[int] = set()  # `pending` keeps these objects alive
+    for item in pending:  # the list grows
+        if id(item) in seen or type(item) in _CONSTANTS:
+            continue
+        seen.add(id(item))
+        kind = cast("type[Any]", type(item))
+        if kind in (dict, list, tuple):  # such as a table of handlers
+            pending += filter(callable, item.values() if kind is dict else item)
+            continue
+        if kind.__module__ in ("builtins", "functools"):
+            pending += [getattr(item, name, None) for name in _WRAPPED]
+        owner = item if kind is FunctionType or issubclass(kind, type) else kind
+        module = str(owner.__module__)
+        if is_library(module) and module.partition(".")[0] != package:
+            continue
+        if kind is FunctionType:
+            used = _globals_of(item, _hash_code(hashed, item.__code__))
+            used += [*(item.__defaults__ or ()), *(item.__kwdefaults__ or {}).values()]
+            for cell in item.__closure__ or ():
+                with suppress(ValueError):  # the cell is empty
+                    pending.append(cell.cell_contents)
+        else:
+            used = [part for name, part in vars(owner).items() if name not in _CLASS_NOTES]
+            pending += owner.__bases__
+        hashed.update(repr([part for part in used if type(part) in _CONSTANTS]).encode())
+        pending += used
+
+
+def _globals_of(function: FunctionType, names: list[str]) -> list[Any]:
+    """Return the globals with these names, also those of modules, as in `prices.net(order)`."""
+    spaces = [function.__globals__]
+    used: list[Any] = []
+    for space in spaces:  # the list grows
+        for part in (space[name] for name in names if name in space):
+            if type(part) is not ModuleType:
+                used.append(part)
+            elif not is_library(part.__name__) and all(vars(part) is not s for s in spaces):
+                spaces.append(vars(part))
+    return used
+
+
+def _hash_code(hashed: Any, code: CodeType) -> list[str]:
+    """Hash a function's code, and return the names that it uses."""
+    names = list(code.co_names)
     hashed.update(code.co_code)
     hashed.update(repr(code.co_names).encode())
     for const in code.co_consts:
         if isinstance(const, CodeType):
-            _hash_code(hashed, const)
+            names += _hash_code(hashed, const)
         elif isinstance(const, frozenset):
             hashed.update(repr(sorted(map(repr, cast("frozenset[Any]", const)))).encode())
         else:
             hashed.update(repr(const).encode())
+    return names
 
 
 def to_row(snapshot: Snapshot) -> list[Any]:
