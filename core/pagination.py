@@ -6,6 +6,9 @@ coroutine, so a task can run it, it runs only once, and it reads nothing until i
 
 from __future__ import annotations
 
+import asyncio  # tidy-ok: only for the timer of a warning
+import atexit
+import weakref
 from collections.abc import (
     AsyncIterator,
     Awaitable,
@@ -15,7 +18,11 @@ from collections.abc import (
     Iterable,
     Sequence,
 )
-from typing import Any, TypeVar, cast
+from contextlib import suppress
+from typing import Any, Final, TypeVar, cast
+
+from quorate.core.errors import QuorateError  # tidy-ok: errors lie below everything
+from quorate.core.usage_warnings import warn_once  # tidy-ok: it imports nothing of quorate
 
 T = TypeVar("T")
 
@@ -23,6 +30,13 @@ PAGE_BYTES_MAX = 14 << 20
 """The size limit of a page's rows. A message to a client or to another host holds 16 MiB."""
 ROW_BYTES = 96
 """An upper bound on what a row's numbers and framing add to the size of its strings."""
+DEFAULT_LIMIT: Final = int("1000")
+"""The default of `limit=`. It is a new object, so that `is` tells it from a caller's own 1000."""
+NEXT_PAGE_S: Final = 5.0
+"""How long a caller has to ask for the next page, after it has dropped the first."""
+
+unfinished: dict[str, object] = {}
+"""A token for each method whose result the default limit has cut, until a caller continues."""
 
 
 class PageBudget:
@@ -90,21 +104,90 @@ def size_of(value: object) -> int:
 class Page(list[T]):
     """A list of rows that were read at one revision."""
 
+    _method = ""
+
     def __init__(self, rows: Iterable[T] = (), after: str | None = None, cursor: int = 0) -> None:
         super().__init__(rows)
-        self.after = after
-        """The `after` argument for the next page, or None if this is the last page."""
+        self._after = after
         self.cursor = cursor
         """Pass this to `watch(after=...)` to receive every change since the page was read."""
+
+    @property
+    def after(self) -> str | None:
+        """The `after` argument for the next page, or None if this is the last page."""
+        unfinished.pop(self._method, None)
+        return self._after
+
+    @after.setter
+    def after(self, after: str | None) -> None:
+        self._after = after
+
+
+def expect_next_page(page: Page[T], method: str) -> Page[T]:
+    """Return a page that the default limit has cut, and warn unless the caller continues.
+
+    A caller may work on a page for any time, so the wait begins when it drops the page.
+    """
+    page._method = method  # pyright: ignore[reportPrivateUsage]
+    token = unfinished.setdefault(method, object())
+
+    held = weakref.ref(page)
+
+    def check(was_dropped: bool) -> None:
+        if was_dropped:
+            _warn_of_cut(method, token)
+        elif unfinished.get(method) is token:
+            asyncio.get_running_loop().call_later(NEXT_PAGE_S, check, held() is None)
+
+    with suppress(RuntimeError):  # there is no loop, so the exit reports it
+        check(was_dropped=False)
+    return page
+
+
+def _warn_of_cut(method: str, token: object) -> None:
+    if unfinished.get(method) is token:
+        warn_once(
+            ("default limit", method),
+            f"{method}() returned only its first page, of up to {DEFAULT_LIMIT} rows, and the rest "
+            "was not read: continue with after=, or pass limit= if one page is enough",
+        )
+
+
+@atexit.register
+def _warn_at_exit() -> None:
+    for method, token in list(unfinished.items()):
+        _warn_of_cut(method, token)
+
+
+def _watched(method: str, after: str, limit: int) -> str:
+    """Return `method` if its first page may need a warning, or else an empty string."""
+    if after:
+        unfinished.pop(method, None)
+    return method if limit is DEFAULT_LIMIT and not after else ""
 
 
 class Pages(Coroutine[Any, Any, Page[T]]):
     """A paginated result. Await it for the first `Page`, or use `async for` to get every row."""
 
-    def __init__(self, read: Callable[[str], Coroutine[Any, Any, Page[T]]], after: str) -> None:
-        """`read(after)` returns one page."""
+    def __init__(
+        self,
+        read: Callable[[str], Coroutine[Any, Any, Page[T]]],
+        after: str,
+        limit: int = 0,
+        method: str = "",
+    ) -> None:
+        """`read(after)` returns one page. `limit` and `method` are for `expect_next_page`."""
         self._read = read
-        self._first = read(after)
+        self._method = _watched(method, after, limit)
+        self._first = self._read_first() if self._method else read(after)
+
+    async def _read_first(self) -> Page[T]:
+        page = await self._read("")
+        if self._method and page.after is not None:
+            with suppress(QuorateError):  # the caller has its page
+                if await self._read(page.after):  # a full page may be the last
+                    expect_next_page(page, self._method)
+        return page
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
         return self._first.__await__()
@@ -122,6 +205,7 @@ class Pages(Coroutine[Any, Any, Page[T]]):
         self._first.close()
 
     async def __aiter__(self) -> AsyncIterator[T]:
+        self._method = ""
         page = await self._first
         while True:
             for row in page:
@@ -136,6 +220,7 @@ def paged(
     after: str,
     limit: int,
     key: Callable[[T], str] = str,
+    method: str = "",
 ) -> Pages[T]:
     """Wrap `read(after)`, which returns a `Page`, or `limit` rows unless it has reached the end."""
 
@@ -143,7 +228,7 @@ def paged(
         rows = await read(after)
         return rows if isinstance(rows, Page) else Page(rows, following(rows, limit, key))
 
-    return Pages(page, after)
+    return Pages(page, after, limit, method)
 
 
 def following(rows: Sequence[T], limit: int, key: Callable[[T], str]) -> str | None:
@@ -164,7 +249,11 @@ class LocalPages(Page[T]):
         catch_up: Callable[[], Awaitable[object]],
         after: str,
         read_async: Callable[[str], Awaitable[Page[T]]] | None = None,
+        *,
+        limit: int = 0,
+        method: str = "",
     ) -> None:
+        self._method = _watched(method, after, limit)
         self._read, self._catch_up, self._from = read, catch_up, after
         self._read_async = read_async
         """Reads the awaited pages of a listing that must yield to the event loop."""
@@ -173,6 +262,8 @@ class LocalPages(Page[T]):
     def _read_own(self) -> None:
         page = self._read(self._from)
         super().__init__(page, page.after, page.cursor)
+        if self._method and self._after is not None:
+            expect_next_page(self, self._method)
 
     async def _page(self, after: str) -> Page[T]:
         if after == self._from:
@@ -180,7 +271,9 @@ class LocalPages(Page[T]):
         return await self._read_async(after) if self._read_async else self._read(after)
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
-        return self._page(self._from).__await__()
+        unfinished.pop(self._method, None)  # its own rows are not used
+        return Pages(self._page, self._from, DEFAULT_LIMIT, self._method).__await__()
 
     def __aiter__(self) -> AsyncIterator[T]:
+        unfinished.pop(self._method, None)
         return aiter(Pages(self._page, self._from))

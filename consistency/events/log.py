@@ -22,9 +22,11 @@ from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import UsageError
 from quorate.core.group.watch import as_type
+from quorate.core.pagination import DEFAULT_LIMIT, Page, expect_next_page, unfinished
 from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 
+_READ = "EventLog.read"
 READ_EVENTS_MAX = 10_000
 SNAPSHOT_EVERY_EVENTS = 100
 LOOKUP_RATIO = 0.1
@@ -262,7 +264,7 @@ class EventLog:
         after: Place = None,
         level: ReadLevel | None = None,
         session: Any = None,
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
         timeout: float | None = None,
     ) -> list[Event]:
         """Read a range of events in order.
@@ -294,14 +296,20 @@ class EventLog:
         how = self._how(level, session, timeout)
         start = await (self._start(from_, how) if after is None else self._version(after, how))
         target = await self._target(to, how)
+        if after is not None or from_:
+            unfinished.pop(_READ, None)
+        may_warn = limit is DEFAULT_LIMIT and after is None
         found: list[Event] = []
         async with aclosing(self._reading.walk(start, target, how)) as walk:
             async for event, counts in walk:
-                self._saw(event)
-                if counts:
-                    found.append(event)
-                    if len(found) >= limit:
+                if len(found) < limit:
+                    self._saw(event)
+                    if counts:
+                        found.append(event)
+                    if len(found) >= limit and not may_warn:
                         break
+                elif counts:
+                    return expect_next_page(Page(found), _READ)
         return found
 
     async def version(
@@ -338,6 +346,7 @@ class EventLog:
         Returns:
             A version to pass as `after` to `read` or `watch`.
         """
+        unfinished.pop(_READ, None)
         version = dict(before or {})
         for event in events:
             version[event.strand] = max(event.number, version.get(event.strand, 0))
@@ -418,8 +427,9 @@ class EventLog:
         """Compute a state by folding the events in order.
 
         The log saves snapshots of the state to speed up later rebuilds. They are keyed by `name`,
-        `fold_version`, the function's code and `initial`. A state that cannot be stored is
-        recomputed each time. Unreadable events are skipped and reported.
+        `fold_version`, `initial`, and the code of the fold and of the functions that it uses.
+        A state that cannot be stored is recomputed each time.
+        Unreadable events are skipped and reported.
 
         Args:
             fold: A synchronous function from (state, event) to the next state.
@@ -430,7 +440,7 @@ class EventLog:
             name: Identifies the fold's snapshots, and must differ if the values that it captures
                 do. Without it, only a plain function with no closure or defaults has snapshots,
                 and any other fold causes one warning.
-            fold_version: Increase it to ignore old snapshots when code that `fold` calls changes.
+            fold_version: Increase it to ignore old snapshots when a library or other data changes.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
 
         Returns:

@@ -37,7 +37,7 @@ from quorate.core import codec, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NotFound, UsageError, WrongType
-from quorate.core.pagination import Pages, paged
+from quorate.core.pagination import DEFAULT_LIMIT, Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.core.typed import D, TypeForm, V, W
@@ -466,7 +466,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         return self._shown(key, view.value, None)
 
     def keys(
-        self, prefix: str = "", *, after: str = "", limit: int = 1000, timeout: float | None = None
+        self,
+        prefix: str = "",
+        *,
+        after: str = "",
+        limit: int = DEFAULT_LIMIT,
+        timeout: float | None = None,
     ) -> Pages[str]:
         """List keys in sorted order.
 
@@ -486,7 +491,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             UsageError: An argument is invalid.
             Stopped: The host has stopped.
         """
-        return paged(lambda at: self._keys_behind(prefix, at, limit, timeout), after, limit)
+        return paged(
+            lambda at: self._keys_behind(prefix, at, limit, timeout),
+            after,
+            limit,
+            method="Store.keys",
+        )
 
     async def _keys_behind(
         self, prefix: str, after: str, limit: int, timeout: float | None

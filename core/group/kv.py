@@ -41,7 +41,7 @@ from quorate.core.machine.commands import Command, Ttl
 from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import check_key_count
-from quorate.core.pagination import Page, Pages
+from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
 from quorate.core.typed import UNTYPED, D, TypeForm, V
@@ -665,7 +665,7 @@ class KV:
         prefix: str = "",
         *,
         after: str = "",
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
         reverse: bool = False,
         level: Level = "linearizable",
         timeout: float | None = None,
@@ -704,7 +704,7 @@ class KV:
                 more = more or len(rows) < len(listed)
             return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)
 
-        return Pages(read, after)
+        return Pages(read, after, limit, "kv.range")
 
     def watch(
         self,

@@ -23,7 +23,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.machine.limits import LEASE_ATTACHMENTS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
-from quorate.core.pagination import Page, Pages
+from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
 from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 from quorate.core.value_checks import check_text
@@ -326,7 +326,7 @@ class Registry:
         pattern: str | None = None,
         *,
         prefix: str = "",
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
@@ -359,13 +359,13 @@ class Registry:
             )
             return Page(map(name_of, rows), rows[-1].name if more else None, revision + 1)
 
-        return Pages(read, after)
+        return Pages(read, after, limit, "registry.list")
 
     def find(
         self,
         text: str,
         *,
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,

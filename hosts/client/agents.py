@@ -13,7 +13,7 @@ from quorate.core.background_calls import resends_refusals
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import Page
+from quorate.core.pagination import DEFAULT_LIMIT, Page
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents, Start
@@ -159,7 +159,7 @@ class RemoteAgents(Agents):
         host: str | None = None,
         status: str | None = None,
         meta: Any = None,
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
         after: str = "",
     ) -> AgentPages:
         link, wanted = self._transport.link, filter_of(kind, host, status, meta)
@@ -174,7 +174,7 @@ class RemoteAgents(Agents):
             page = await link.read("agents.list", link.timeout_s, pattern, prefix, limit, after)
             return Page(*page)
 
-        return cast(AgentPages, RequestedPages(read, after))
+        return cast(AgentPages, RequestedPages(read, after, limit, "agents.list"))
 
     def topic(self, name: str, *, type: Any = None, **options: Any) -> RemoteTopic:
         return RemoteTopic(self._groups, name, type, **options)

@@ -13,7 +13,7 @@ from typing import Any, Never, TypeVar, Unpack, cast
 from quorate.core.background_calls import call_context
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.pagination import LocalPages, Page, following
+from quorate.core.pagination import DEFAULT_LIMIT, LocalPages, Page, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
@@ -244,7 +244,7 @@ class RemoteRuns(Runs):
         until: float | None = None,
         order: Order = "id",
         after: str = "",
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
     ) -> LocalPages[Run[Any]]:
         link, query = self._transport.link, Query(pattern, status, agent, since, until, order)
 
@@ -262,7 +262,7 @@ class RemoteRuns(Runs):
                 (RemoteRun[Any](self._transport, row["id"], None, row) for row in rows), *more
             )
 
-        return cast(LocalPages[Run[Any]], RequestedPages(read, after))
+        return cast(LocalPages[Run[Any]], RequestedPages(read, after, limit, "runs.list"))
 
     async def count(
         self,

@@ -25,7 +25,7 @@ from quorate.core.errors import (
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.large_values import is_reference
-from quorate.core.pagination import Page, Pages
+from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
 from quorate.hosts.agents.activation.activation import activation_of
@@ -459,7 +459,9 @@ class Queue(Generic[V]):
         )
         return Job(ref, await ref.current(read, partial(ref.with_value, timeout=timeout)))
 
-    def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[V]]:
+    def list(
+        self, *, status: str = "", after: str = "", limit: int = DEFAULT_LIMIT
+    ) -> Pages[Job[V]]:
         """List the jobs in ID order. Values over 1,000,000 bytes are not loaded: see `Job.value`.
 
         Args:
@@ -482,7 +484,7 @@ class Queue(Generic[V]):
             jobs, last = await self._jobs.page(left_s, self.name, status, after, limit)
             return Page([Job(self._ref, view) for view in jobs], last)
 
-        return Pages(read, after)
+        return Pages(read, after, limit, "Queue.list")
 
     async def describe(self, *, timeout: float | None = None) -> dict[str, Any]:
         """Return the queue's current figures.

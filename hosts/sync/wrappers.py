@@ -133,7 +133,8 @@ def shown(bridge: Bridge, value: Any, again: Again | None = None) -> Any:
     """Return a value from the loop to the program, with its facades wrapped in handles."""
     kind = type(cast(object, value))
     if kind is Page:
-        return Page((shown(bridge, row) for row in value), value.after, value.cursor)
+        value[:] = [shown(bridge, row) for row in value]  # a copy would not be warned of
+        return value
     if kind is list and value and is_facade(type(cast(object, value[0]))):
         return [shown(bridge, row) for row in value]
     return _class_for(kind)(bridge, value, again) if is_facade(kind) else value

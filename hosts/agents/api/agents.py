@@ -38,7 +38,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import LocalPages, Page, cut, following
+from quorate.core.pagination import DEFAULT_LIMIT, LocalPages, Page, cut, following
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import UNTYPED, TypeForm, V
@@ -986,7 +986,7 @@ class Agents(PublicApi):
         host: str | None = None,
         status: str | None = None,
         meta: Any = None,
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
         after: str = "",
     ) -> AgentPages:
         """List live agents, sorted by name.
@@ -1030,12 +1030,19 @@ class Agents(PublicApi):
             return self._remote.catch_up(self._until(None))
 
         if wanted.is_empty:
-            return AgentPages(read, catch_up, after)
+            return AgentPages(read, catch_up, after, limit=limit, method="agents.list")
 
         async def scan(after: str) -> Page[AgentInfo]:
             return read(after)
 
-        return LocalPages(read, catch_up, after, partial(listing.fill, scan, limit))
+        return LocalPages(
+            read,
+            catch_up,
+            after,
+            partial(listing.fill, scan, limit),
+            limit=limit,
+            method="agents.list",
+        )
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._location(record)
@@ -1050,7 +1057,7 @@ class Agents(PublicApi):
             record.owners,
         )
 
-    def find(self, text: str, *, limit: int = 1000, after: str = "") -> AgentPages:
+    def find(self, text: str, *, limit: int = DEFAULT_LIMIT, after: str = "") -> AgentPages:
         """List the live agents whose names contain a string, sorted by name.
 
         Args:

@@ -17,7 +17,7 @@ from quorate.core.errors import NotCommitted, RunStarted, UsageError
 from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
-from quorate.core.pagination import LocalPages, Page, Pages, paged
+from quorate.core.pagination import DEFAULT_LIMIT, LocalPages, Page, Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
@@ -335,7 +335,7 @@ class Runs(PublicApi):
         await self._group.once.again(attempt, **change)
 
     def schedules(
-        self, *, after: str = "", limit: int = 1000, timeout: float | None = None
+        self, *, after: str = "", limit: int = DEFAULT_LIMIT, timeout: float | None = None
     ) -> Pages[Schedule]:
         """List the schedules, sorted by name.
 
@@ -353,7 +353,11 @@ class Runs(PublicApi):
         """
         _check_limit(limit)
         return paged(
-            lambda at: self._read_schedules(at, limit, timeout), after, limit, lambda one: one.name
+            lambda at: self._read_schedules(at, limit, timeout),
+            after,
+            limit,
+            lambda one: one.name,
+            "runs.schedules",
         )
 
     async def _read_schedules(
@@ -441,7 +445,7 @@ class Runs(PublicApi):
         until: float | None = None,
         order: Order = "id",
         after: str = "",
-        limit: int = 1000,
+        limit: int = DEFAULT_LIMIT,
     ) -> LocalPages[Run[Any]]:
         """List runs, sorted by ID or newest first.
 
@@ -469,7 +473,12 @@ class Runs(PublicApi):
         is_deferred = self._group.own_loop.is_current and listing.may_be_long()
         pages = DeferredPages[Run[Any]] if is_deferred else LocalPages[Run[Any]]
         return pages(
-            lambda cursor: read_at_once(listing.page(cursor)), self._catch_up, after, listing.read
+            lambda cursor: read_at_once(listing.page(cursor)),
+            self._catch_up,
+            after,
+            listing.read,
+            limit=limit,
+            method="runs.list",
         )
 
     def _listing(self, query: Query, after: str, limit: int) -> Listing:

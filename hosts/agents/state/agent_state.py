@@ -19,7 +19,7 @@ from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
 from quorate.core.background_calls import wait_for_earlier_turns
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
-from quorate.core.pagination import Pages, paged
+from quorate.core.pagination import DEFAULT_LIMIT, Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.typed import D, TypeForm, V
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
@@ -392,7 +392,12 @@ class AgentState(PublicApi, TypedKeys):
         return await self._reads.view(full, level, self._mine(), options.get("session"), until)
 
     def keys(
-        self, prefix: str = "", *, after: str = "", limit: int = 1000, timeout: float | None = None
+        self,
+        prefix: str = "",
+        *,
+        after: str = "",
+        limit: int = DEFAULT_LIMIT,
+        timeout: float | None = None,
     ) -> Pages[str]:
         """List the agent's keys in order, including the current turn's own changes.
 
@@ -411,7 +416,12 @@ class AgentState(PublicApi, TypedKeys):
         """
         keys = partial(self._listing.keys, is_strong=self._level() == "strong")
         until = self._plane.until
-        return paged(lambda at: keys(prefix, at, limit, self._mine(), until(timeout)), after, limit)
+        return paged(
+            lambda at: keys(prefix, at, limit, self._mine(), until(timeout)),
+            after,
+            limit,
+            method="state.keys",
+        )
 
     # --- layers, logs, caches ---------------------------------------------------------------------
 
