@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import logging
 import sys
+from collections import Counter
 from collections.abc import Hashable
-from typing import Final
+from enum import Enum
+from typing import Final, cast
 
 SUBJECTS_MAX: Final = 1024
 """Beyond this many, the oldest subject is forgotten, and can be warned of again."""
@@ -31,6 +33,14 @@ def warn_once(subject: Hashable, text: str) -> None:
         if len(warned) > SUBJECTS_MAX:
             warned.pop(next(iter(warned)), None)
         log.warning("%s (logged once)", text)
+
+
+def warn_of_plain_value(default: object) -> None:
+    """Warn if an untyped read has found a value that cannot behave like its `default`."""
+    if isinstance(default, Enum | Counter) and not isinstance(default, str | int):
+        name = type(cast(object, default)).__name__
+        remedy = f"pass type={name}" if isinstance(default, Enum) else "wrap it in Counter()"
+        warn_once(("plain value", name), f"a stored {name} is read as a plain value: {remedy}")
 
 
 def is_library(module: str) -> bool:

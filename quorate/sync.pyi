@@ -406,7 +406,7 @@ class KV:
         prefix: str = "",
         *,
         after: str = "",
-        limit: int = 1000,
+        limit: int = ...,
         reverse: bool = False,
         level: Level = "linearizable",
         timeout: float | None = None,
@@ -472,7 +472,7 @@ class Registry:
         pattern: str | None = None,
         *,
         prefix: str = "",
-        limit: int = 1000,
+        limit: int = ...,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
@@ -481,7 +481,7 @@ class Registry:
         self,
         text: str,
         *,
-        limit: int = 1000,
+        limit: int = ...,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
@@ -604,10 +604,10 @@ class Agents:
         host: str | None = None,
         status: str | None = None,
         meta: Any = None,
-        limit: int = 1000,
+        limit: int = ...,
         after: str = "",
     ) -> LocalPages[AgentInfo]: ...
-    def find(self, text: str, *, limit: int = 1000, after: str = "") -> LocalPages[AgentInfo]: ...
+    def find(self, text: str, *, limit: int = ..., after: str = "") -> LocalPages[AgentInfo]: ...
     def count(self, prefix: str = "") -> int: ...
     def watch(
         self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
@@ -668,7 +668,7 @@ class Runs:
     def pause_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None: ...
     def resume_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None: ...
     def schedules(
-        self, *, after: str = "", limit: int = 1000, timeout: float | None = None
+        self, *, after: str = "", limit: int = ..., timeout: float | None = None
     ) -> Pages[Schedule]: ...
     def retention(self, *, timeout: float | None = None) -> float: ...
     def set_retention(self, seconds: float, **change: Unpack[WriteKeywords]) -> None: ...
@@ -683,7 +683,7 @@ class Runs:
         until: float | None = None,
         order: Order = "id",
         after: str = "",
-        limit: int = 1000,
+        limit: int = ...,
     ) -> LocalPages[Run[Any]]: ...
     def count(
         self,
@@ -810,7 +810,7 @@ class Store(Generic[V]):
     def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]: ...
     def siblings(self, key: str, **options: Unpack[ReadOptions]) -> builtins.list[V]: ...
     def keys(
-        self, prefix: str = "", *, after: str = "", limit: int = 1000, timeout: float | None = None
+        self, prefix: str = "", *, after: str = "", limit: int = ..., timeout: float | None = None
     ) -> Pages[str]: ...
     def conflicts(self, *, after: bytes = b"", follow: bool = True) -> Conflicts: ...
     def versions_seen(self, key: str) -> dict[int, int]: ...
@@ -891,7 +891,7 @@ class Queue(Generic[V]):
         grace: float | None = None,
     ) -> None: ...
     def get(self, id: str, *, timeout: float | None = None) -> Job[V]: ...
-    def list(self, *, status: str = "", after: str = "", limit: int = 1000) -> Pages[Job[V]]: ...
+    def list(self, *, status: str = "", after: str = "", limit: int = ...) -> Pages[Job[V]]: ...
     def describe(self, *, timeout: float | None = None) -> dict[str, Any]: ...
     def purge(self, *, status: str = "waiting", timeout: float | None = None) -> int: ...
     def delete(self, *, timeout: float | None = None) -> None: ...
@@ -899,8 +899,11 @@ class Queue(Generic[V]):
 class LocalPages(Generic[_T]):
     def result(self, timeout: float | None = None) -> Page[_T]: ...
     def __iter__(self) -> _Stream[_T]: ...
-    after: str | None
     cursor: int
+    @property
+    def after(self) -> str | None: ...
+    @after.setter
+    def after(self, after: str | None) -> None: ...
 
 class Session:
     def __enter__(self) -> Self: ...
@@ -1143,7 +1146,7 @@ class EventLog:
         after: Place = None,
         level: ReadLevel | None = None,
         session: Any = None,
-        limit: int = 1000,
+        limit: int = ...,
         timeout: float | None = None,
     ) -> builtins.list[Event_]: ...
     def version(

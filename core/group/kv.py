@@ -45,6 +45,7 @@ from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
 from quorate.core.typed import UNTYPED, D, TypeForm, V
+from quorate.core.usage_warnings import warn_of_plain_value
 from quorate.core.value_checks import check_text
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
@@ -599,6 +600,8 @@ class KV:
             row = await self._group.large.current_row(row, self._ns, timeout)
         if row is None:
             return default
+        if default is not None and type is None:
+            warn_of_plain_value(default)
         value = codec.read_value(row.value, "key", key)
         return value if type is None else typed.read(value, type, f"key {key!r}")
 

@@ -13,6 +13,7 @@ from quorate.core.machine import results
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import KvRecord
 from quorate.core.pagination import Page
+from quorate.core.usage_warnings import warn_once
 
 
 class Receipt(NamedTuple):
@@ -60,6 +61,9 @@ class Deleted(NamedTuple):
     deleted: int
     level: str = "strong"
 
+    def __bool__(self) -> bool:
+        return self.deleted > 0 or _true_anyway("Deleted", "deleted")
+
 
 class TxnResult(NamedTuple):
     """The outcome of a transaction."""
@@ -73,6 +77,15 @@ class TxnResult(NamedTuple):
     `get_prefix` a `Page` of records, and `finish_job` whether it completed the job.
     """
     receipt: Receipt
+
+    def __bool__(self) -> bool:
+        return self.succeeded or _true_anyway("TxnResult", "succeeded")
+
+
+def _true_anyway(result: str, field: str) -> bool:
+    """Return True, on which a test for None may rely, and warn of a test for success."""
+    warn_once(result, f"a {result} is true even if nothing was changed: test its `{field}` instead")
+    return True
 
 
 def record_of(row: KvRecord) -> Record:

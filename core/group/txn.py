@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from itertools import chain
 from typing import Any, cast
 from zlib import crc32
@@ -18,6 +19,7 @@ from quorate.core.group.lease_validity import Leased, lease_id
 from quorate.core.group.ttl import check_ttl
 from quorate.core.machine import commands, ops
 from quorate.core.machine.commands import Command, Operator, Target
+from quorate.core.usage_warnings import warn_once
 from quorate.core.value_checks import check_text
 
 
@@ -60,6 +62,13 @@ class Subject:
         self._encode = encode
 
     def _compare(self, operator: Operator, operand: Any) -> Compare:
+        is_number = isinstance(operand, float | Decimal) or (type(operand) is int and operand < 0)
+        if is_number and self._target == "value" and operator in "<>":
+            warn_once(
+                "order of values",
+                f"value(key) {operator} {operand!r} compares encoded bytes, which orders only "
+                "integers from 0 on: read the key, compare it in Python, and guard its version",
+            )
         return Compare(self._key, self._target, operator, self._encode(operand))
 
     def __eq__(self, other: object) -> Compare:  # type: ignore[override]  # pyright: ignore[reportIncompatibleMethodOverride]

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.usage_warnings import warn_once
 from quorate.hosts.agents.state.internal_api import delete_events, size_after_turn
 from quorate.hosts.ai.conversation import Conversation, Entry
 from quorate.hosts.ai.files import FILES, File
@@ -63,6 +64,11 @@ class Room:
             return await self._rebase(conversation, 0)
         if not may_forget:
             return False
+        warn_once(
+            "full chat",
+            "a chat has reached its state_bytes_max, so its oldest files or messages are deleted: "
+            "raise state_bytes_max in its class to keep them",
+        )
         hidden = conversation.entries[: conversation.window()[0]]
         needed = {file.digest for file in _files(conversation.entries[len(hidden) :])}
         present = [one for one in _files(conversation.entries) if one.part_keys()[0] in stored]

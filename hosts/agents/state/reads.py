@@ -20,6 +20,7 @@ from quorate.core import codec
 from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
+from quorate.core.usage_warnings import warn_of_plain_value
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.markers import NO_TURN
 from quorate.hosts.agents.state.progress import Progress
@@ -283,7 +284,11 @@ def with_large_value(machine: Machine, view: View) -> View:
 
 def decoded(view: View, default: Any, what: str) -> Any:
     """Decode the value of a view. Raises `Unreadable`, which names the key."""
-    return default if view.value is None else codec.read_value(view.value, what)
+    if view.value is None:
+        return default
+    if default is not None:
+        warn_of_plain_value(default)
+    return codec.read_value(view.value, what)
 
 
 # --------------------------------------------------------------------------------------------------

@@ -1,0 +1,81 @@
+"""Results and comparisons that do not mean what they seem to cause one warning."""
+
+from collections import Counter
+from decimal import Decimal
+from enum import Enum, StrEnum
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+
+
+class Status(Enum):
+    NEW = "new"
+
+
+class Name(StrEnum):
+    NEW = "new"
+
+
+class Holder(quorate.Agent):
+    async def read(self, is_typed):
+        await self.state.put("status", Status.NEW)
+        await self.state.get("status", default=Status.NEW, type=Status if is_typed else None)
+
+
+def taken(kv, key):
+    return kv.txn(quorate.If(~quorate.exists(key)), quorate.Then(quorate.put(key, 1)))
+
+
+async def is_true(call):
+    assert await call
+
+
+async def compared(operand):
+    return quorate.value("key") > operand
+
+
+MISTAKES = {
+    "succeeded": lambda host: is_true(taken(host.kv, "key")),
+    "deleted": lambda host: is_true(host.kv.delete("missing")),
+    "> 9.5 compares encoded bytes": lambda host: compared(9.5),
+    "> -1 compares": lambda host: compared(-1),
+    "Decimal": lambda host: compared(Decimal(5)),
+    "type=Status": lambda host: host.kv.get("key", default=Status.NEW),
+    "Counter()": lambda host: host.kv.get("key", default=Counter()),
+    "a stored Status": lambda host: host.agents.get(Holder, "holder").read(False),
+}
+
+
+async def correct_program(host):
+    await is_true(taken(host.kv, "free"))
+    await is_true(host.kv.delete("free"))
+    assert not (await taken(host.kv, "key")).succeeded
+    await compared(10)
+    await host.kv.get("missing", default=Status.NEW)
+    await host.kv.get("key", default=Status.NEW, type=Status)
+    await host.kv.get("key", default=Name.NEW)
+    await host.agents.get(Holder, "holder").read(True)
+
+
+def twice(program):
+    async def main():
+        async with VirtualCluster.local(1) as cluster:
+            await cluster.hosts["a"].kv.put("key", Status.NEW)
+            for _ in range(2):
+                await program(cluster.hosts["a"])
+
+    run(main())
+
+
+@pytest.mark.parametrize("words", MISTAKES)
+def test_a_mistake_is_reported_once(words, usage_log):
+    twice(MISTAKES[words])
+    (text,) = usage_log()
+    assert words in text
+
+
+def test_a_correct_program_sees_no_warning(usage_log):
+    twice(correct_program)
+    assert not usage_log()
