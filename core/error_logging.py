@@ -221,6 +221,10 @@ Cause = BaseException | str
 _Line = tuple[int, str, Cause]
 
 
+DELETIONS_SHOWN_S: Final = 600.0
+DELETIONS_SHOWN_MAX: Final = 10
+
+
 class FailureLog:
     """The failures that one host or client reports."""
 
@@ -228,6 +232,25 @@ class FailureLog:
         self._scheduler = scheduler
         self._throttles: dict[tuple[str, str], LogThrottle[_Line]] = {}
         self.totals: dict[Kind, int] = dict.fromkeys(get_args(Kind), 0)
+        self._deletions: dict[tuple[str, str], float] = {}
+
+    def deleted(self, what: str, remedy: str, now: float) -> None:
+        """Record for the health check that a limit has deleted unhandled messages."""
+        self._deletions.pop((what, remedy), None)
+        self._deletions[what, remedy] = now
+        if len(self._deletions) > DELETIONS_SHOWN_MAX:
+            del self._deletions[next(iter(self._deletions))]
+
+    def recent_deletions(self, now: float) -> list[tuple[str, str]]:
+        """Return the text and the remedy of each recent deletion."""
+        return [texts for texts, at in self._deletions.items() if now - at < DELETIONS_SHOWN_S]
+
+    def dead_letters_deleted(self, owner: str, now: float) -> None:
+        """Log and record that the dead letters of a class or a group have exceeded their limit."""
+        what = f"the oldest dead letters of {owner} were deleted at the size limit"
+        remedy = "Fix the cause of the failures, and retry the remaining dead letters."
+        self.write("deletions", what, remedy)
+        self.deleted(what, remedy, now)
 
     def failed(self, kind: Kind, text: str, cause: Cause) -> None:
         """Count and log work that will not be retried."""

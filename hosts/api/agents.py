@@ -540,9 +540,9 @@ class Mailbox(Activity):
     more: bool
 
 
-def _dead_letters(call: Call, name: str | None) -> dict[str, Any]:
+def _dead_letters(call: Call, name: str | None, skip: int = 0) -> dict[str, Any]:
     letters = [{**one._asdict(), "id": one.id} for one in call.host.agents.dead_letters(name)]
-    return _newest("dead_letters", letters, len(letters))
+    return _newest("dead_letters", letters[: -skip or None], len(letters))
 
 
 @Operation(
@@ -651,6 +651,10 @@ class DeadLetters(Struct):
     more: bool
 
 
+class ListDeadLetters(Struct):
+    skip: Annotated[int, Meta(ge=0), "Omit this many of the newest"] = 0
+
+
 def _show_dead_letters(body: Any, args: object) -> str:
     older = "\n(older dead letters are omitted)" if body.get("more") else ""
     return tables.rows(body["dead_letters"], "no dead letters") + older
@@ -665,13 +669,13 @@ def _show_dead_letters(body: Any, args: object) -> str:
     response=DeadLetters,
     waits=False,
 )
-async def dead_letters(call: Call, request: Empty) -> dict[str, Any]:
+async def dead_letters(call: Call, request: ListDeadLetters) -> dict[str, Any]:
     """List messages, reminders and notices that could not be handled.
 
     These [dead letters](agents.md#dead-letters) are stored in the Raft group and on this host.
     `more` is true if older ones were omitted.
     """
-    return _dead_letters(call, None)
+    return _dead_letters(call, None, request.skip)
 
 
 class OneDeadLetter(Struct):

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import builtins
+from contextlib import suppress
 from functools import partial
 from typing import Any, Unpack, cast
 
@@ -13,6 +14,7 @@ from quorate.core.background_calls import resends_refusals
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
+from quorate.core.old_releases import Unsupported
 from quorate.core.pagination import DEFAULT_LIMIT, Page
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
@@ -144,7 +146,13 @@ class RemoteAgents(Agents):
         Unlike on a host, await this.
         """
         link, letters = self._transport.link, builtins.list[DeadLetter]()
-        for *fields, id_, body in await link.read("agents.dead_letters", link.timeout_s, name):
+        read = partial(link.read, "agents.dead_letters", link.timeout_s, name)
+        rows = await read()
+        with suppress(Unsupported):  # a host of an earlier release lists only the newest
+            while rows and (older := await read(len(rows))):
+                rows = [*older, *rows]
+        # A letter is on two pages if others were added between the reads.
+        for *fields, id_, body in {row[-2] or at: row for at, row in enumerate(rows)}.values():
             letter = DeadLetter(*fields)
             again = partial(link.change, "agents.retry_dead", link.timeout_s, id_)
             letters.append(RetryableLetter.of(letter, id_, body, again) if id_ else letter)

@@ -243,6 +243,7 @@ KINDS: Final = (
     "paused",
     "runs_suspended",
     "queue_unserved",
+    "messages_deleted",
 )
 NETWORK: Final = (
     "The network may be at fault, or a host may be too slow to keep its connections. Check the "
@@ -592,6 +593,8 @@ def _of_token_files(host: str, report: Report) -> Iterator[DetectedProblem]:
 
 
 def _of_persistent_errors(host: str, report: Report) -> Iterator[DetectedProblem]:
+    for what, remedy in report.get("deletions", ()):
+        yield DetectedProblem("messages_deleted", [], what, remedy)
     shown = report.get("lasting_errors", [])[:PERSISTENT_ERRORS_SHOWN]
     remedy = "It is retried automatically. Fix the cause that the error names."
     for one in shown:

@@ -60,6 +60,7 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "waits_for_copies": runtime.bootstrap.waits_for_copies(),
         "eviction": _eviction(runtime),
         "lost_tells": _sendable(runtime.agents.parts.dead_letters.describe_losses()),
+        "deletions": runtime.group.failures.recent_deletions(runtime.clock.monotonic()),
         "lasting_errors": error_log[:PERSISTENT_ERRORS_MAX],
         "lasting_errors_count": len(error_log),
     }

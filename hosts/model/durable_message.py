@@ -16,6 +16,10 @@ from quorate.hosts.user_code.remote_errors import class_name
 
 DEAD: Final = "quorate.dead"
 """The namespace that lists dead letters by time and message key."""
+DEAD_BYTES_MAX: Final = 64 << 20
+"""The limit for the dead letters of one agent class or one consumer group."""
+DEAD_OVERHEAD_BYTES: Final = 512
+"""What each dead letter counts in addition to its contents."""
 RETRY: Final = Retry(8, delay=0.5, delay_max=60)
 """The default policy of guaranteed tells, reminders and `on_down` notices."""
 NOBODY_S: Final = 30.0

@@ -175,7 +175,8 @@ class GroupConsumer(Consumers):
             for position in finished:
                 del self.finished[position]
             if plan.dead:
-                await dead_letters.trim(self.background, self._id, len(index.dead))
+                owner = f"group {self._name!r} of topic {self._topic!r}"
+                await dead_letters.trim(self.background, self._id, index, owner)
             return self.check_soon()
         self._is_settled = True
         self.notification.notify()
@@ -402,7 +403,9 @@ class GroupConsumer(Consumers):
     def _dead_letter(self, claim: Claim, failure: FailedAttempt, plan: Round) -> list[Command]:
         row, why, cause = failure.row, failure.why, failure.trace or failure.cause
         now_ms = self.background.group.time.now_ms()
-        entry = dead_letters.Entry(self._name, self._pattern.text, claim.attempts, why, now_ms)
+        entry = dead_letters.Entry(
+            self._name, self._pattern.text, claim.attempts, why, now_ms, len(row.value)
+        )
         plan.copied_bytes += len(row.value)
         plan.dead.append((row, f"group {self._name!r} made {claim.attempts} attempts", cause))
         return dead_letters.added(self._claim_key(claim.position), entry, row)

@@ -16,10 +16,12 @@ from quorate.core.errors import UsageError
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.machine.machine import Machine
+from quorate.hosts.model import durable_message
 from quorate.hosts.model.topic_messages import Message
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import Claim
 from quorate.hosts.topics.background import BackgroundWork
+from quorate.hosts.topics.group_index import GroupIndex
 
 PAGE_LETTERS: Final = 1000
 PAGE_BYTES: Final = 1 << 20
@@ -37,6 +39,8 @@ class Entry(NamedTuple):
     attempts: int
     why: str
     at_ms: int
+    size_bytes: int = 0
+    """The size of the message. Earlier releases omit it."""
 
 
 @dataclass(frozen=True)
@@ -81,16 +85,21 @@ def copied(claim_key: str, row: rows.Row) -> Command:
     return rows.put(rows.COPY + claim_key[1:], row.encode())
 
 
-async def trim(background: BackgroundWork, group_id: str, count: int) -> None:
-    """Delete the earliest messages of a group's list of `count` while it is over its limit."""
-    over = min(count - max(1, background.context.settings.dead_letters_max), TXN_OPS_MAX // 2)
-    if over <= 0:
-        return
-    prefix = rows.key_of(rows.DEAD, group_id, "")
-    records = background.group.machine.kv_range(prefix=prefix, ns=rows.NAMESPACE, limit=over)
-    if keys := [record.key for record in records]:
-        unchanged = [rows.still(key, rows.get(background.group.machine, key)) for key in keys]
-        await background.write(unchanged, [write for key in keys for write in removed(key)])
+async def trim(background: BackgroundWork, group_id: str, index: GroupIndex, owner: str) -> None:
+    """Delete the earliest dead letters of a group while they exceed their limit."""
+    group, prefix = background.group, rows.key_of(rows.DEAD, group_id, "")
+    while (excess_bytes := index.dead_bytes - durable_message.DEAD_BYTES_MAX) > 0:
+        keys: list[str] = []
+        for row in group.machine.kv_range(prefix=prefix, ns=rows.NAMESPACE, limit=TXN_OPS_MAX // 2):
+            if excess_bytes > 0:
+                excess_bytes -= index.dead.get(int(row.key.removeprefix(prefix), 16), 0)
+                keys.append(row.key)
+        before_bytes = index.dead_bytes
+        unchanged = [rows.still(key, rows.get(group.machine, key)) for key in keys]
+        if await background.write(unchanged, [write for key in keys for write in removed(key)]):
+            group.failures.dead_letters_deleted(owner, group.clock.monotonic())
+        if index.dead_bytes == before_bytes:  # the index no longer follows the log
+            return
 
 
 def removed(key: str) -> list[Command]:
@@ -124,7 +133,7 @@ async def page(background: BackgroundWork, topic: str, group: str, after: str) -
                 return found, True
             id_ = record.key.removeprefix(prefix).replace("*", "-")
             found.append(
-                [id_, *entry[:-1], background.group.time.to_wall_ms(entry.at_ms) / 1000, data]
+                [id_, *entry[:4], background.group.time.to_wall_ms(entry.at_ms) / 1000, data]
             )
             size_bytes += len(data)
         await asyncio.sleep(0)

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.group.group import Group
+from quorate.hosts.model.durable_message import DEAD_OVERHEAD_BYTES
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim
 
@@ -38,7 +39,9 @@ class GroupIndex:
         """A heap of (due time, position). An item is outdated if its claim has changed."""
         self._ready: tuple[list[int], list[int]] = ([], [])
         """The sorted positions of the free claims that are due: others, and suspects."""
-        self.dead: set[int] = set()
+        self.dead: dict[int, int] = {}
+        """Position -> the bytes that the dead letter counts."""
+        self.dead_bytes = 0
         self.line: dict[int, int] = {}
         """Lease -> the revision at which its process joined the line, in that order."""
         self.departed: set[int] = set()
@@ -75,7 +78,10 @@ class GroupIndex:
             if value is not None:
                 self._add_claim(codec.loads(value))
         elif kind == rows.DEAD:
-            (self.dead.discard if value is None else self.dead.add)(number)
+            self.dead_bytes -= self.dead.pop(number, 0)
+            if value is not None:  # see `dead_letters.Entry.size_bytes`
+                self.dead[number] = DEAD_OVERHEAD_BYTES + len(value) + sum(codec.loads(value)[5:6])
+                self.dead_bytes += self.dead[number]
         else:
             self.line.pop(number, None)
             self.departed.discard(number)

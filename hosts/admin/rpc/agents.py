@@ -158,12 +158,12 @@ async def keep_dead(
     await guaranteed.keep_for_client(name, dead, id_, request_id)
 
 
-async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
-    """Return the newest dead letters that fit into one response, oldest first."""
+async def dead_letters(call: Call, name: str | None, skip: int = 0) -> list[tuple[Any, ...]]:
+    """Return the dead letters before the newest `skip` that fit into a response, oldest first."""
     await call.host.runtime.group.read_point("linearizable", call.left_s)
     letters = call.host.agents.dead_letters(name)
     budget, found = PageBudget(len(letters)), list[tuple[Any, ...]]()
-    for letter in reversed(letters):
+    for letter in letters[::-1][skip:]:
         row = (*letter, letter.id, letter.body if isinstance(letter, RetryableLetter) else b"")
         if not budget.take(row):
             break

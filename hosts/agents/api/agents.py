@@ -1205,7 +1205,7 @@ class Agents(PublicApi):
         return self._placement.candidates.hosts()
 
     def dead_letters(self, name: str | None = None) -> list[DeadLetter]:
-        """List recent dead letters: messages, reminders and notices that were not handled.
+        """List dead letters: messages, reminders and notices that were not handled.
 
         The list combines the dead letters in this host's memory with those that the Raft group
         stores. `await letter.retry()` delivers one again.

@@ -6,14 +6,15 @@ group's list.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Iterable
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from quorate.core.error_logging import Cause
 from quorate.core.errors import NotFound, Refused, UsageError
-from quorate.core.group.transport import GroupTransport
+from quorate.core.group.group import Group
+from quorate.hosts.model import durable_message
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.message import Message
 
@@ -113,10 +114,20 @@ def find_letter(letters: Iterable[DeadLetter], id_: str) -> DeadLetter:
     raise NotFound(f"this host has no dead letter {id_!r:.60}: it may have been retried already")
 
 
-class DeadLetters:
-    """The last `kept_max` dead letters of a host. `total` counts all."""
+def owner_of(group: Group, target: str) -> str:
+    """Describe the class whose limit applies to the dead letters of an agent."""
+    record = group.machine.agent(target)
+    return "agents that do not exist" if record is None else f"class {record.kind!r}"
 
-    def __init__(self, kept_max: int, group: GroupTransport) -> None:
+
+class DeadLetters:
+    """The dead letters of a host, with only the last `kept_max` lost tells. `total` counts all."""
+
+    def __init__(self, kept_max: int, group: Group) -> None:
+        self._group = group
+        self._retryable = defaultdict[str, dict[str, RetryableLetter]](dict)
+        """By `owner_of` and ID, oldest first."""
+        self._sizes = Counter[str]()
         self._now, self._failures = group.clock.wall, group.failures
         self._kept: deque[DeadLetter] = deque(maxlen=kept_max)
         self.total = 0
@@ -151,17 +162,26 @@ class DeadLetters:
         """Add a guaranteed tell that ran out of attempts, and return its ID. `send` retries it."""
 
         async def again() -> None:
-            at = next((at for at, one in enumerate(self._kept) if one is kept), None)
-            if at is None:
+            if id_ not in letters:
                 raise Refused(f"the message to agent {letter.target!r} is no longer a dead letter")
             send()
-            del self._kept[at]
+            self._sizes[owner] -= _size_of(letters.pop(id_))
 
         self.total += 1
-        kept = RetryableLetter.of(letter, letter_id(f"{self.total} {letter[:5]}"), body, again)
-        self._kept.append(kept)
-        return kept.id
+        owner, id_ = owner_of(self._group, letter.target), letter_id(f"{self.total} {letter[:5]}")
+        letters = self._retryable[owner]
+        letters[id_] = RetryableLetter.of(letter, id_, body, again)
+        self._sizes[owner] += _size_of(letters[id_])
+        while self._sizes[owner] > durable_message.DEAD_BYTES_MAX:
+            self._sizes[owner] -= _size_of(letters.pop(next(iter(letters))))
+            self._failures.dead_letters_deleted(owner, self._group.clock.monotonic())
+        return id_
 
     def all(self) -> list[DeadLetter]:
         """Return the dead letters, oldest first."""
-        return list(self._kept)
+        retryable = (letter for letters in self._retryable.values() for letter in letters.values())
+        return sorted((*self._kept, *retryable), key=lambda letter: letter.at)
+
+
+def _size_of(letter: RetryableLetter) -> int:
+    return durable_message.DEAD_OVERHEAD_BYTES + len(letter.body) + len(letter.why)

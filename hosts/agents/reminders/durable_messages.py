@@ -9,6 +9,7 @@ place. Every message is therefore handled or dead-lettered, and a dead letter ca
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -22,12 +23,18 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield
 from quorate.hosts.agents.activation.activation import activation_of
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter, letter_id
+from quorate.hosts.agents.messaging.dead_letters import (
+    DeadLetter,
+    RetryableLetter,
+    letter_id,
+    owner_of,
+)
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Fired, fire
 from quorate.hosts.agents.reminders.retries import stored_retry
+from quorate.hosts.model import durable_message
 from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.durable_message import (
     DEAD,
@@ -58,6 +65,8 @@ PAGE_ROWS: Final = 16
 LINES_KNOWN_MAX: Final = 10_000
 HANDLED_ROWS: Final = 64
 """The number of handled messages whose rows are deleted together."""
+DEAD_ROWS: Final = 1000
+"""How many dead letters a cleanup reads on average."""
 CALL_S: Final = 5.0
 CLEANUP: Final = "the cleanup of stored messages"
 NEXT_AGENT: Final = "+"
@@ -83,6 +92,8 @@ class DurableMessages(Deliveries):
         self._senders: dict[str, str] = {}
         """Line -> the name of its sender, for the lines in `_heads`."""
         self._tidying = False
+        self._dead_credit_rows = 0
+        """While it is negative, the cleanups pay for the last count of the dead letters."""
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -357,21 +368,31 @@ class DurableMessages(Deliveries):
                 self._group.failures.failed("messages", text, why)
 
     async def _tidy_dead(self) -> None:
-        """Trim the list of dead letters to its limit, oldest first."""
-        most = self._context.settings.dead_letters_max
-        rows = self._group.machine.kv_range(ns=DEAD, limit=most + HANDLED_ROWS)
-        for row in rows[: max(0, len(rows) - most)]:
-            record = self._group.machine.kv_get(key := row.key.partition("*")[2], AGENT_MESSAGES)
+        """Trim the dead letters of each class to their limit, oldest first."""
+        self._dead_credit_rows = min(0, self._dead_credit_rows + DEAD_ROWS)
+        if self._dead_credit_rows:
+            return
+        group, sizes = self._group, Counter[str]()
+        for row in group.machine.kv_rows_reverse("", DEAD):
+            self._dead_credit_rows -= 1
+            if not self._dead_credit_rows % PAGE_ROWS:
+                await asyncio.sleep(0)
+            record = group.machine.kv_get(key := row.key.partition("*")[2], AGENT_MESSAGES)
             message = None if record is None else read_message(record.value)
             if record is None or message is None or not message.why:  # it was retried
                 await self._delete((), (row.key,))
+                continue
+            owner = owner_of(group, target_of(key))
+            sizes[owner] += durable_message.DEAD_OVERHEAD_BYTES + len(record.value)
+            if sizes[owner] <= durable_message.DEAD_BYTES_MAX:
                 continue
             command = commands.txn(
                 [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
                 [commands.delete(key, AGENT_MESSAGES), commands.delete(row.key, DEAD)],
             )
             with self._context.error_log.attempt(CLEANUP):
-                await self._group.propose(command, 2 * len(row.key), CALL_S)
+                await group.propose(command, 2 * len(row.key), CALL_S)
+                group.failures.dead_letters_deleted(owner, group.clock.monotonic())
 
     # --- dead letters -----------------------------------------------------------------------------
 
@@ -379,7 +400,7 @@ class DurableMessages(Deliveries):
         """Return the dead letters that the Raft group stores, oldest first."""
         found: list[DeadLetter] = []
         machine = self._group.machine
-        for row in machine.kv_range(ns=DEAD, limit=self._context.settings.dead_letters_max):
+        for row in machine.kv_rows("", DEAD):
             key = row.key.partition("*")[2]
             record = machine.kv_get(key, AGENT_MESSAGES)
             message = None if record is None else read_message(record.value)
