@@ -15,11 +15,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, NamedTuple
 
+from quorate.core import codec
 from quorate.core.error_logging import Cause
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
 from quorate.core.machine.commands import PREFETCH_VERSION, Command
 from quorate.core.machine.patterns import Pattern
+from quorate.core.usage_warnings import warn_once
 from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.model.departure import Phase
 from quorate.hosts.topics import attempts, dead_letters, rows
@@ -38,6 +40,8 @@ BATCH_BYTES: Final = 1 << 20
 """A round that has taken this much prefetches no more."""
 TURN_S: Final = 0.2
 """How long a process leaves a message to each process that is before it in the line."""
+COMPARED_GROUPS_MAX: Final = 500
+"""A new group's name is compared with this many groups of its topic."""
 PASSED_OVER_ROWS_MAX: Final = 8
 """The number of other processes that one transaction removes from the line."""
 
@@ -213,6 +217,19 @@ class GroupConsumer(Consumers):
             [rows.still(self._key, None), rows.still(restart_key, restart), floor],
             [self._at(first), rows.delete(restart_key), newest, missed],
         )
+        for record in self.background.group.machine.kv_range(
+            prefix=rows.key_of(rows.GROUP, self._topic, ""),
+            ns=rows.NAMESPACE,
+            limit=COMPARED_GROUPS_MAX,
+        ):
+            name, pattern, *_ = codec.loads(record.value)
+            if name == self._name and pattern != self._pattern.text:
+                warn_once(
+                    ("group pattern", self._topic, name),
+                    f"group {name!r} of topic {self._topic!r} exists with the pattern {pattern!r}, "
+                    f"so {self._pattern.text!r} starts a second group without its backlog. Keep a "
+                    "consumer with the old pattern until that is done, or use another group name",
+                )
 
     @property
     def _is_taking(self) -> bool:

@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Final, cast
 
 from quorate.core.machine.patterns import Pattern
+from quorate.core.usage_warnings import warn_once
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step
 from quorate.hosts.topics.message_index import CHECK_ENTRIES, Entry, Log, Logs
@@ -55,17 +56,28 @@ class Retention:
         over = self._over(log, options)
         due_s = (log.entries[0].at_ms - self._background.now_ms()) / 1000 + options["ttl"]
         going = over[: bisect_right(over, self._router.routed(topic, log), key=_POSITION)]
-        await self.drop(topic, log, going)
+        for name in await self.drop(topic, log, going):
+            what = f"topic {topic!r} dropped messages that group {name!r} had not read"
+            remedy = (
+                "Add consumers, raise the topic's `ttl`, `messages_max` or `bytes_max`, or delete "
+                "an unused group with `forget`."
+            )
+            warn_once(what, f"{what}. {remedy}")
+            self._group.failures.deleted(what, remedy, self._group.clock.monotonic())
         if len(going) == ROUND_STEPS:
             self._background.soon(self._trim, topic)
         else:
             wait_s = CHECK_S if over else min(max(due_s, CHECK_S), CHECK_MAX_S)
             self._background.within(wait_s, self._trim, topic)
 
-    async def drop(self, topic: str, log: Log, going: list[Entry]) -> None:
-        """Make one attempt to drop the first entries of a log. Any host can do this."""
+    async def drop(self, topic: str, log: Log, going: list[Entry]) -> list[str]:
+        """Make one attempt to drop the first entries of a log. Any host can do this.
+
+        Returns:
+            The names of the consumer groups that had not read them all.
+        """
         if not going:
-            return
+            return []
         # A group that is created from here on is not notified, so nothing is dropped then.
         newest = rows.key_of(rows.NEWEST_GROUP, topic)
         same_groups = [rows.still(newest, rows.get(self._group.machine, newest))]
@@ -76,10 +88,11 @@ class Retention:
             pack = cast("rows.Pack", log.stored(following))
             rest = pack.without_first(following.position % rows.SLOTS - pack.slot)
             steps[-1] = last.position, [rest.put(last.key.rpartition("*")[2])]
-        await self._tell_groups(topic, going)
+        names = await self._tell_groups(topic, going)
         await self._background.advance(
             rows.key_of(rows.FLOOR, topic), floor or None, steps, same_groups
         )
+        return names
 
     def _over(self, log: Log, options: dict[str, float]) -> list[Entry]:
         since_ms = self._background.now_ms() - options["ttl"] * 1000
@@ -92,10 +105,11 @@ class Retention:
             count, excess_bytes = count + 1, excess_bytes - entry.size_bytes
         return first[:count]
 
-    async def _tell_groups(self, topic: str, going: list[Entry]) -> None:
-        groups = SubjectIndex[tuple[str, int]]()
+    async def _tell_groups(self, topic: str, going: list[Entry]) -> list[str]:
+        groups, names = SubjectIndex[tuple[str, int]](), dict[str, str]()
         async for key, kept in rows.scan(self._group, rows.GROUP, topic):
             if kept[2] < going[-1].position:
+                names[rows.MISSED + key[1:]] = kept[0]
                 groups.add(Pattern(kept[1]), (rows.MISSED + key[1:], kept[2]))
         missed: dict[str, int] = {}
         steps = 0
@@ -108,3 +122,4 @@ class Retention:
                 await asyncio.sleep(0)
         writes = [rows.put(*one) for one in missed.items()]
         await self._background.write_all(writes)
+        return [names[key] for key in missed]
