@@ -27,6 +27,7 @@ from quorate.core.tasks import resolve, start_task
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.old_retries import old_retry
+from quorate.hosts.model.repeated_attempts import repeated_handler
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
@@ -346,8 +347,10 @@ class Worker:
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
-        if job._is_old_retry:  # pyright: ignore[reportPrivateUsage]
-            old_retry.set(f"a job of queue {self._ref.name!r}")
+        if job.errors:
+            repeated_handler.set(f"queue {self._ref.name!r}")
+            if job._is_old_retry:  # pyright: ignore[reportPrivateUsage]
+                old_retry.set(f"a job of queue {self._ref.name!r}")
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
         begin_background(self._ref.transport.rng, timeout_s)
         try:

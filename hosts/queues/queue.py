@@ -30,6 +30,7 @@ from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.model.durable_message import retry_fields
+from quorate.hosts.model.repeated_attempts import warn_if_repeated
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
@@ -185,6 +186,8 @@ class Queue(Generic[V]):
         if (turn := committing_turn(delivery)) is not None:
             return (await self._put_with(turn, [data], options, change))[0]
         put = partial(self._put, data, options)
+        if delivery:
+            warn_if_repeated(delivery, change)
         if delivery and (sent := await put_in_run(self.name, [data], options, change, put)):
             return RunJob(self._ref, {"id": sent[0], "data": data, "key": key}, sent[1])
         return await put(change)
@@ -265,6 +268,8 @@ class Queue(Generic[V]):
         if (turn := committing_turn(delivery)) is not None:
             return await self._put_with(turn, data, options, change)
         put = partial(self._put_many, data, options)
+        if delivery:
+            warn_if_repeated(delivery, change)
         if delivery and (sent := await put_in_run(self.name, data, options, change, put)):
             id_, is_earlier = sent
             return [

@@ -376,6 +376,8 @@ class GroupConsumer(Consumers):
     def _take(self, claim: Claim, row: Row | None, plan: Round) -> Command:
         """Return the write that claims a message. The attempt counts if a member waits for it."""
         count = claim.attempts + (len(plan.taken) < len(self.asking))
+        if claim.attempts:
+            self.repeated.append(claim.position)
         plan.taken.append((claim.position, row))
         plan.taken_bytes += len(row.value) if row else 0
         return self._put(claim._replace(lease=self._lease, attempts=count, due_ms=0))

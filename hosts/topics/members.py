@@ -17,6 +17,7 @@ from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
 from quorate.core.tasks import start_task
+from quorate.hosts.model.repeated_attempts import repeated_handler
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
@@ -30,9 +31,11 @@ ONE_READER = "only one task can read a watch with a group: create a watch for ea
 Handle = Callable[[Row], Awaitable[object]]
 
 
-async def _call(handle: Handle, row: Row) -> BaseException | None:
+async def _call(handle: Handle, row: Row, is_repeated: bool) -> BaseException | None:
     """Run a handler. Return an error that is not an `Exception`, such as `GeneratorExit`."""
     acting_instance.set(None)  # a message is fenced by its claim, whoever started the worker
+    if is_repeated:
+        repeated_handler.set(f"topic {row.topic!r}")
     try:
         await handle(row)
     except (Exception, asyncio.CancelledError, KeyboardInterrupt, SystemExit):
@@ -153,7 +156,8 @@ class Member:
                 async with limit:
                     # In its own task: a failed task group leaves its task marked as cancelling.
                     token = begin_background(self._transport.rng, self.timeout_s)
-                    self._handler = start_task(asyncio.get_running_loop(), _call(handle, row))
+                    call = _call(handle, row, self._position in self._share.repeated)
+                    self._handler = start_task(asyncio.get_running_loop(), call)
                     end_background(token)
                     failure = await self._handler
         except (Exception, asyncio.CancelledError) as error:
@@ -199,6 +203,7 @@ class Member:
         if held is None or share.held.pop(self._position, None) is None:
             return
         if cause is not None and isinstance(held, Row):
+            share.repeated.append(self._position)
             share.failed[self._position] = FailedAttempt(cause, self.retry, held)
             what = f"message {held.id} of topic {held.topic!r}"
             share.process.transport.failures.attempt_failed(what, cause)
