@@ -56,6 +56,7 @@ from quorate.hosts.model.message import (
     WAITING_BYTES_MAX,
 )
 from quorate.hosts.model.old_retries import OLD_RETRY, warn_of_old_retry
+from quorate.hosts.model.repeated_attempts import warn_if_repeated
 from quorate.hosts.model.signatures import Signature
 
 Call = tuple[str, str, Args, Named, "Named | None"]
@@ -260,6 +261,7 @@ class RemoteCalls:
         sent: Named = {name: options[name] for name in SENT if name in options}
         sent[KNOWN] = ProxyTypeInfo(None, known.starts)
         if options["delivery"] == "exactly_once":
+            warn_if_repeated("exactly_once", options)
             made = f"{self._link.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         retry: Retry = options.get("retry") or RETRY

@@ -28,6 +28,7 @@ from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import PATIENT, WAIT_S
+from quorate.hosts.model.repeated_attempts import warn_if_repeated
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
@@ -263,6 +264,7 @@ class AskRetries:
         """Return the options to send with each attempt, adding a request ID if one is needed."""
         sent = _sent_options(options)
         if "request_id" not in sent and options.get("delivery") != "at_least_once":
+            warn_if_repeated(options.get("delivery"), sent)
             sent["request_id"] = f"{self._rng.getrandbits(120):030x}"
             sent["kept_s"] = (options.get("timeout") or self._timeout_s) + KEPT_AFTER_S
         return sent

@@ -52,6 +52,7 @@ from quorate.hosts.model.durable_message import (
 )
 from quorate.hosts.model.message import BEHIND, MESSAGE_BYTES, WAITING_BYTES_MAX, Sender
 from quorate.hosts.model.names import home_of
+from quorate.hosts.model.repeated_attempts import warn_if_repeated
 from quorate.hosts.model.turn import COMMITTED, Turn, current_turn
 
 if TYPE_CHECKING:
@@ -186,6 +187,7 @@ class GuaranteedSender:
         if starts is not None:
             sent[KNOWN] = ProxyTypeInfo(None, starts, kind=kind)
         if options["delivery"] == "exactly_once":
+            warn_if_repeated("exactly_once", options)
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
