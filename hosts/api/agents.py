@@ -39,6 +39,7 @@ AGENT = "/v1/agents/{name}"
 
 CLIENT_HANDLERS = "agents"
 CLIENT_CALLS = (
+    ClientCall("agents.older_dead_letters"),
     ClientCall("agents.tell", writes=True),
     ClientCall("agents.stream", writes=True),
     ClientCall("agents.keep_dead", writes=True),

@@ -146,10 +146,13 @@ class RemoteAgents(Agents):
         Unlike on a host, await this.
         """
         link, letters = self._transport.link, builtins.list[DeadLetter]()
-        read = partial(link.read, "agents.dead_letters", link.timeout_s, name)
-        rows = await read()
+        rows = await link.read("agents.dead_letters", link.timeout_s, name)
         with suppress(Unsupported):  # a host of an earlier release lists only the newest
-            while rows and (older := await read(len(rows))):
+            while rows and (
+                older := await link.read(
+                    "agents.older_dead_letters", link.timeout_s, name, len(rows)
+                )
+            ):
                 rows = [*older, *rows]
         # A letter is on two pages if others were added between the reads.
         for *fields, id_, body in {row[-2] or at: row for at, row in enumerate(rows)}.values():

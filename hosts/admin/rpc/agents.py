@@ -158,7 +158,11 @@ async def keep_dead(
     await guaranteed.keep_for_client(name, dead, id_, request_id)
 
 
-async def dead_letters(call: Call, name: str | None, skip: int = 0) -> list[tuple[Any, ...]]:
+async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
+    return await older_dead_letters(call, name, 0)
+
+
+async def older_dead_letters(call: Call, name: str | None, skip: int) -> list[tuple[Any, ...]]:
     """Return the dead letters before the newest `skip` that fit into a response, oldest first."""
     await call.host.runtime.group.read_point("linearizable", call.left_s)
     letters = call.host.agents.dead_letters(name)

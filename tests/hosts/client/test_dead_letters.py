@@ -97,3 +97,16 @@ async def test_a_member_accepts_the_options_of_a_tell_that_is_sent_again():
         options = {GUARANTEED: 1, RESENT: (0.5).hex()}
         await client.agents._calls.ask("mailer", "send", ("next",), {}, options).future
         assert Mailer.calls == ["next"]
+
+
+@scenario
+async def test_a_client_lists_dead_letters_that_do_not_fit_one_response(monkeypatch):
+    monkeypatch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 25_000)
+    async with hosts() as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
+        host = cluster.hosts["a"]
+        await host.agents.start(Mailer, "mailer")
+        mailer = client.agents.get("mailer").options(delivery="at_least_once", retry=1)
+        for digit in "01234":
+            mailer.tell.send(digit * 10_000)
+        await until(lambda: len(host.agents.dead_letters()) == 5)
+        assert [one.args[0][0] for one in await client.agents.dead_letters()] == list("01234")

@@ -173,6 +173,14 @@ def test_state_conflicts_and_dead_letters_say_that_more_exist(monkeypatch):
             async with http.get("/v1/dead-letters") as answer:
                 body = await answer.json()
             assert body["more"] and 0 < len(body["dead_letters"]) < 200
+            count = len(body["dead_letters"])
+            while body["more"]:
+                async with http.get("/v1/dead-letters", params={"skip": count}) as answer:
+                    body = await answer.json()
+                count += len(body["dead_letters"])
+            assert count == len(a.agents.dead_letters())
+        counts = [len(host.agents.dead_letters()) for host in (a, b)]
+        assert len(await client.agents.dead_letters()) in counts
 
     with_client(scenario, 2)
 
