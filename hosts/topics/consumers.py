@@ -27,7 +27,7 @@ from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row
 
-REPEATED_MAX: Final = 128
+REPEATED_MESSAGES_MAX: Final = 128
 ALONE_S: Final = 5.0
 """The longest time for which one message keeps its group in this process from running others."""
 SUSPECT_S: Final = 60.0
@@ -95,7 +95,7 @@ class Consumers(ABC):
         self.failed: dict[int, FailedAttempt] = {}
         self.finished: dict[int, None] = {}
         """Like `failed`, these are not committed yet."""
-        self.repeated = deque[int](maxlen=REPEATED_MAX)
+        self.repeated = deque[int](maxlen=REPEATED_MESSAGES_MAX)
         """The latest positions at which this process knows of an earlier attempt."""
         self._prefetched = deque[Taken]()
         self._batch_timer: Timer | None = None

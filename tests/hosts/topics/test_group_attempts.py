@@ -96,7 +96,7 @@ async def test_a_dead_letter_outlives_retention_and_is_retried(cluster, a, b, c)
 
 
 @scenario()
-async def test_the_list_is_paged_bounded_and_forgotten(cluster, a, b, c):
+async def test_the_list_is_paged_and_forgotten(cluster, a, b, c):
     def refuse(message):
         raise ValueError(message.value)
 
@@ -105,7 +105,7 @@ async def test_the_list_is_paged_bounded_and_forgotten(cluster, a, b, c):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(dead_letters, "PAGE_BYTES", 10_000)
         found = [value for value, _ in await dead(c)]
-    assert len(found) == 1000 and found == list(range(10, 1010))
+    assert found == list(range(1010))
     await c.topic("t").forget("g")
     assert not rows.under(c.machine, rows.COPY) and await dead(c) == []
 

@@ -41,10 +41,11 @@ async def test_a_group_that_is_created_while_messages_are_dropped(cluster, a, b,
     tell, watches = Retention._tell_groups, []
 
     async def slowly(self, topic, going):
-        await tell(self, topic, going)
+        names = await tell(self, topic, going)
         if going and not watches:
             watches.append(b.topic("t").watch(group="g", after=0))
             await pause(1)
+        return names
 
     with patch.object(Retention, "_tell_groups", slowly):
         await publish(b.topic("t", messages_max=2), range(9))

@@ -1,0 +1,187 @@
+"""Limits and repeated handlers that lose or repeat work are reported, and nothing else is."""
+
+import asyncio
+from contextlib import nullcontext
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.core import usage_warnings
+from quorate.hosts.model import durable_message
+from tests.hosts.agents.runs.hosts import pause
+
+
+@pytest.fixture(autouse=True)
+def no_earlier_warnings(monkeypatch):
+    monkeypatch.setattr(usage_warnings, "warned", {})
+
+
+def on_host(scenario):
+    async def main():
+        async with VirtualCluster.local(1) as cluster:
+            return await scenario(cluster.hosts["a"])
+
+    return run(main())
+
+
+def injected(monkeypatch, target, bug):
+    """Inject the bug if there is a target, and expect the block to notice."""
+    if target:
+        monkeypatch.setattr(f"quorate.hosts.{target}", bug)
+    return pytest.raises(AssertionError) if target else nullcontext()
+
+
+async def deletions(host):
+    return [one.text for one in (await host.health()).problems if one.kind == "messages_deleted"]
+
+
+async def fail(_):
+    raise ConnectionError
+
+
+class Account(quorate.Agent):
+    @quorate.on("payments", "*", agent="account:{key}", retry=1)
+    async def paid(self, message):
+        raise ConnectionError
+
+    async def refuse(self, text):
+        raise ConnectionError
+
+    async def credit(self):
+        pass
+
+
+class Page(quorate.Agent):
+    @quorate.on("clicks", "*", agent="page:{key}", retry=1)
+    async def clicked(self, message):
+        raise KeyError
+
+    async def refuse(self, text):
+        raise KeyError
+
+
+@pytest.mark.parametrize("bug", ["", "topics.group_index.DEAD_OVERHEAD_BYTES"])
+def test_a_group_keeps_dead_letters_up_to_a_size(monkeypatch, caplog, bug):
+    monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 55_000)
+
+    async def scenario(host):
+        topic = host.topic("orders")
+        worker = asyncio.create_task(topic.watch(group="g", after=0, retry=1).work(fail))
+        for count in range(1, 9):
+            await topic.publish(str(count), "x" * 10_000, consistency="strong")
+            await pause(1)
+            assert len(await deletions(host)) == (count > 5)
+        assert [one.message.subject for one in await topic.dead_letters()] == list("45678")
+        await pause(601)
+        assert not await deletions(host)
+        worker.cancel()
+
+    with injected(monkeypatch, bug, -10_000):
+        on_host(scenario)
+        assert any(one.levelname == "ERROR" and "deleted" in one.message for one in caplog.records)
+
+
+@pytest.mark.parametrize("bug", ["", "agents.reminders.durable_messages.owner_of"])
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_one_class_does_not_displace_the_dead_letters_of_another(monkeypatch, bug, is_stored):
+    monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 55_000)
+
+    async def scenario(host):
+        account = await host.agents.start(Account, name="account:1")
+        page = await host.agents.start(Page, name="page:1")
+        for topic, count in (("payments", 2), ("clicks", 9)):
+            assert not await deletions(host)
+            proxy = (account if count == 2 else page).options(delivery="at_least_once", retry=1)
+            for _ in range(count):
+                if is_stored:
+                    await host.topic(topic).publish("1", "x" * 10_000, consistency="strong")
+                else:
+                    proxy.tell.refuse("x" * 10_000)
+            await pause(120)
+        targets = [letter.target for letter in host.agents.dead_letters()]
+        assert targets == ["account:1"] * 2 + ["page:1"] * 5
+        assert ["Page" in text for text in await deletions(host)] == [True]
+
+    bug = bug if is_stored or not bug else "agents.messaging.dead_letters.owner_of"
+    with injected(monkeypatch, bug, lambda group, target: "all"):
+        on_host(scenario)
+
+
+@pytest.mark.parametrize("bug", ["", "topics.retention.warn_once"])
+def test_dropping_unread_messages_is_reported(monkeypatch, usage_log, bug):
+    async def scenario(host):
+        topic = host.topic("orders", messages_max=5)
+        groups = {"idle": "*", "busy": "*", "other": "refund"}
+        workers = [
+            asyncio.create_task(topic.watch(pattern, group=name).work(lambda _: None))
+            for name, pattern in groups.items()
+        ]
+        await pause(1)
+        workers[0].cancel()
+        workers[2].cancel()
+        for count in range(10):
+            await topic.publish("paid", count, consistency="strong")
+            await pause(2)
+            if count == 3:
+                await topic.purge()
+            assert len(await deletions(host)) == (count == 9)
+        workers[1].cancel()
+        assert ["'idle'" in text for text in usage_log()] == [True]
+
+    with injected(monkeypatch, bug, lambda *_: None):
+        on_host(scenario)
+
+
+@pytest.mark.parametrize("bug", ["", "topics.consumer_groups.COMPARED_GROUPS_MAX"])
+def test_a_group_name_with_a_second_pattern_is_reported(monkeypatch, usage_log, bug):
+    async def scenario(host):
+        for name, pattern in (("g", "a"), ("g", "a"), ("h", "b"), ("g", "b")):
+            assert not usage_log()
+            worker = asyncio.create_task(host.topic("t").watch(pattern, group=name).work(fail))
+            await pause(1)
+            worker.cancel()
+        assert ["second group" in text for text in usage_log()] == [True]
+
+    with injected(monkeypatch, bug, 0):
+        on_host(scenario)
+
+
+async def handle_one(host, source, call, failures, options):
+    account, attempts = await host.agents.start(Account, name="account:1"), []
+
+    async def handle(_):
+        proxy = account.options(delivery="exactly_once", **options)
+        if call == "put":
+            await host.queue("payouts").put(1, delivery="exactly_once", **options)
+        elif call == "ask":
+            await proxy.credit()
+        else:
+            proxy.tell.credit()
+        attempts.append(1)
+        if len(attempts) <= failures:
+            raise ConnectionError
+
+    consumer = host.queue("q") if source == "queue" else host.topic("t").watch(group="g", after=0)
+    worker = asyncio.create_task(consumer.work(handle))
+    await host.queue("q").put(1)
+    await host.topic("t").publish("s", 1, consistency="strong")
+    await pause(30)
+    worker.cancel()
+    assert len(attempts) == failures + 1
+
+
+@pytest.mark.parametrize("source", ["queue", "topic"])
+@pytest.mark.parametrize("call", ["put", "ask", "tell"])
+def test_exactly_once_in_a_retried_handler_is_reported(usage_log, source, call):
+    on_host(lambda host: handle_one(host, source, call, 0, {}))
+    on_host(lambda host: handle_one(host, source, call, 2, {"request_id": "r"}))
+    assert not usage_log()
+    on_host(lambda host: handle_one(host, source, call, 2, {}))
+    assert [source in text for text in usage_log()] == [True]
+
+
+def test_a_handler_that_forgets_its_failures_is_detected(monkeypatch, usage_log):
+    monkeypatch.setattr("quorate.hosts.topics.consumers.REPEATED_MESSAGES_MAX", 0)
+    on_host(lambda host: handle_one(host, "topic", "put", 2, {}))
+    assert not usage_log()
