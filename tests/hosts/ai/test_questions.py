@@ -81,7 +81,7 @@ async def test_files_reach_the_model_and_survive_failover_export_fork_and_cut(
         assert [[picture(100).data]] * 5 == ASKED
 
 
-async def test_the_oldest_files_make_room_and_their_messages_stay():
+async def test_the_oldest_files_make_room_and_their_messages_stay(usage_log):
     async with one_on_b(Album) as (_, chat):
         for fill in (b"a", b"b", b"c"):
             await chat.say([picture(100_000, fill)])
@@ -90,6 +90,7 @@ async def test_the_oldest_files_make_room_and_their_messages_stay():
         await chat.say("And?")
         assert [data[:1] for data in ASKED[-1]] == [b"b", b"c"]
         assert (await texts(chat)).count("[image/png, 100000 bytes]") == 3
+        assert ["raise state_bytes_max" in text for text in usage_log()] == [True]
 
 
 async def test_a_file_counts_towards_the_context_by_its_kind():
