@@ -21,8 +21,8 @@ from collections.abc import (
 from contextlib import suppress
 from typing import Any, Final, TypeVar, cast
 
-from quorate.core.errors import QuorateError  # tidy-ok: errors lie below everything
-from quorate.core.usage_warnings import warn_once  # tidy-ok: it imports nothing of quorate
+from quorate.core.errors import QuorateError
+from quorate.core.usage_warnings import warn_once
 
 T = TypeVar("T")
 
@@ -35,7 +35,7 @@ DEFAULT_LIMIT: Final = int("1000")
 NEXT_PAGE_S: Final = 5.0
 """How long a caller has to ask for the next page, after it has dropped the first."""
 
-unfinished: dict[str, object] = {}
+cut_reads: dict[str, object] = {}
 """A token for each method whose result the default limit has cut, until a caller continues."""
 
 
@@ -115,7 +115,7 @@ class Page(list[T]):
     @property
     def after(self) -> str | None:
         """The `after` argument for the next page, or None if this is the last page."""
-        unfinished.pop(self._method, None)
+        cut_reads.pop(self._method, None)
         return self._after
 
     @after.setter
@@ -123,20 +123,29 @@ class Page(list[T]):
         self._after = after
 
 
-def expect_next_page(page: Page[T], method: str) -> Page[T]:
+class CutList(list[T]):
+    """A plain list that, unlike `list`, can be passed to `expect_next_page`."""
+
+    _method = ""
+
+
+P = TypeVar("P", Page[Any], CutList[Any])
+
+
+def expect_next_page(page: P, method: str) -> P:
     """Return a page that the default limit has cut, and warn unless the caller continues.
 
     A caller may work on a page for any time, so the wait begins when it drops the page.
     """
     page._method = method  # pyright: ignore[reportPrivateUsage]
-    token = unfinished.setdefault(method, object())
+    token = cut_reads.setdefault(method, object())
 
     held = weakref.ref(page)
 
     def check(was_dropped: bool) -> None:
         if was_dropped:
             _warn_of_cut(method, token)
-        elif unfinished.get(method) is token:
+        elif cut_reads.get(method) is token:
             asyncio.get_running_loop().call_later(NEXT_PAGE_S, check, held() is None)
 
     with suppress(RuntimeError):  # there is no loop, so the exit reports it
@@ -145,7 +154,7 @@ def expect_next_page(page: Page[T], method: str) -> Page[T]:
 
 
 def _warn_of_cut(method: str, token: object) -> None:
-    if unfinished.get(method) is token:
+    if cut_reads.get(method) is token:
         warn_once(
             ("default limit", method),
             f"{method}() returned only its first page, of up to {DEFAULT_LIMIT} rows, and the rest "
@@ -155,14 +164,14 @@ def _warn_of_cut(method: str, token: object) -> None:
 
 @atexit.register
 def _warn_at_exit() -> None:
-    for method, token in list(unfinished.items()):
+    for method, token in list(cut_reads.items()):
         _warn_of_cut(method, token)
 
 
 def _watched(method: str, after: str, limit: int) -> str:
     """Return `method` if its first page may need a warning, or else an empty string."""
     if after:
-        unfinished.pop(method, None)
+        cut_reads.pop(method, None)
     return method if limit is DEFAULT_LIMIT and not after else ""
 
 
@@ -183,10 +192,11 @@ class Pages(Coroutine[Any, Any, Page[T]]):
 
     async def _read_first(self) -> Page[T]:
         page = await self._read("")
-        if self._method and page.after is not None:
-            with suppress(QuorateError):  # the caller has its page
-                if await self._read(page.after):  # a full page may be the last
-                    expect_next_page(page, self._method)
+        with suppress(QuorateError):  # the caller has its page
+            # A full page may be the last.
+            if self._method and page.after is not None and await self._read(page.after):
+                return expect_next_page(page, self._method)
+        cut_reads.pop(self._method, None)  # a loop has read and deleted the earlier pages
         return page
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
@@ -271,9 +281,9 @@ class LocalPages(Page[T]):
         return await self._read_async(after) if self._read_async else self._read(after)
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
-        unfinished.pop(self._method, None)  # its own rows are not used
+        cut_reads.pop(self._method, None)  # its own rows are not used
         return Pages(self._page, self._from, DEFAULT_LIMIT, self._method).__await__()
 
     def __aiter__(self) -> AsyncIterator[T]:
-        unfinished.pop(self._method, None)
+        cut_reads.pop(self._method, None)
         return aiter(Pages(self._page, self._from))

@@ -39,7 +39,9 @@ def warn_of_plain_value(default: object) -> None:
     """Warn if an untyped read has found a value that cannot behave like its `default`."""
     if isinstance(default, Enum | Counter) and not isinstance(default, str | int):
         name = type(cast(object, default)).__name__
-        remedy = f"pass type={name}" if isinstance(default, Enum) else "wrap it in Counter()"
+        remedy = (
+            f"pass type={name}" if isinstance(default, Enum) else "pass default={}, and convert"
+        )
         warn_once(("plain value", name), f"a stored {name} is read as a plain value: {remedy}")
 
 

@@ -75,7 +75,7 @@ def pytest_assertrepr_compare():
 
 def pytest_runtest_protocol(item):
     usage_warnings.warned.clear()
-    pagination.unfinished.clear()
+    pagination.cut_reads.clear()
     # A stopped cluster is one large cycle. Left to the collector's thresholds, gigabytes of them
     # pile up. Freezing the survivors limits the next collection to one test's objects.
     if item.get_closest_marker("computed"):

@@ -22,7 +22,7 @@ from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import UsageError
 from quorate.core.group.watch import as_type
-from quorate.core.pagination import DEFAULT_LIMIT, Page, expect_next_page, unfinished
+from quorate.core.pagination import DEFAULT_LIMIT, CutList, cut_reads, expect_next_page
 from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 
@@ -297,7 +297,7 @@ class EventLog:
         start = await (self._start(from_, how) if after is None else self._version(after, how))
         target = await self._target(to, how)
         if after is not None or from_:
-            unfinished.pop(_READ, None)
+            cut_reads.pop(_READ, None)
         may_warn = limit is DEFAULT_LIMIT and after is None
         found: list[Event] = []
         async with aclosing(self._reading.walk(start, target, how)) as walk:
@@ -309,7 +309,7 @@ class EventLog:
                     if len(found) >= limit and not may_warn:
                         break
                 elif counts:
-                    return expect_next_page(Page(found), _READ)
+                    return expect_next_page(CutList(found), _READ)
         return found
 
     async def version(
@@ -346,7 +346,7 @@ class EventLog:
         Returns:
             A version to pass as `after` to `read` or `watch`.
         """
-        unfinished.pop(_READ, None)
+        cut_reads.pop(_READ, None)
         version = dict(before or {})
         for event in events:
             version[event.strand] = max(event.number, version.get(event.strand, 0))

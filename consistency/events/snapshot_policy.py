@@ -8,6 +8,7 @@ A late event after a network partition therefore makes it unusable, but never ma
 
 from __future__ import annotations
 
+import dis
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
@@ -24,6 +25,7 @@ FORMAT: Final = 1
 SLOTS: Final = 4
 STATE_BYTES_MAX: Final = 512 * 1024
 _CONSTANTS: Final = (bool, int, float, str, bytes, Decimal)
+_STORES: Final = ("STORE_GLOBAL", "STORE_ATTR")
 _WRAPPED: Final = ("__wrapped__", "__func__", "__self__", "func", "fget")
 """Where decorators, methods, `partial` and properties keep their function."""
 _CLASS_NOTES: Final = ("__doc__", "__firstlineno__")
@@ -73,6 +75,8 @@ def _hash_reachable(hashed: Any, fold: FoldFunction) -> None:
     package = f"{getattr(fold, '__module__', '')}".partition(".")[0]
     pending: list[Any] = [fold]
     seen: set[int] = set()  # `pending` keeps these objects alive
+    constants: list[tuple[str, object]] = []
+    assigned: set[str] = set()  # such as counters, whose values would differ in every rebuild
     for item in pending:  # the list grows
         if id(item) in seen or type(item) in _CONSTANTS:
             continue
@@ -85,42 +89,51 @@ def _hash_reachable(hashed: Any, fold: FoldFunction) -> None:
             pending += [getattr(item, name, None) for name in _WRAPPED]
         owner = item if kind is FunctionType or issubclass(kind, type) else kind
         module = str(owner.__module__)
-        if is_library(module) and module.partition(".")[0] != package:
+        if not _is_own(module, package):
             continue
         if kind is FunctionType:
-            used = _globals_of(item, _hash_code(hashed, item.__code__))
-            used += [*(item.__defaults__ or ()), *(item.__kwdefaults__ or {}).values()]
+            used = _globals_of(item, _hash_code(hashed, item.__code__, assigned), package)
+            used += [("", default) for default in item.__defaults__ or ()]
+            used += (item.__kwdefaults__ or {}).items()
             for cell in item.__closure__ or ():
                 with suppress(ValueError):  # the cell is empty
                     pending.append(cell.cell_contents)
         else:
-            used = [part for name, part in vars(owner).items() if name not in _CLASS_NOTES]
+            used = [pair for pair in vars(owner).items() if pair[0] not in _CLASS_NOTES]
             pending += owner.__bases__
-        hashed.update(repr([part for part in used if type(part) in _CONSTANTS]).encode())
-        pending += used
+        constants += [(name, part) for name, part in used if type(part) in _CONSTANTS]
+        pending += [part for _, part in used]
+    hashed.update(repr([part for name, part in constants if name not in assigned]).encode())
 
 
-def _globals_of(function: FunctionType, names: list[str]) -> list[Any]:
+def _is_own(module: str, package: str) -> bool:
+    """Return whether a module is part of the program, which may be an installed package."""
+    return module.partition(".")[0] == package or not is_library(module)
+
+
+def _globals_of(function: FunctionType, names: list[str], package: str) -> list[tuple[str, Any]]:
     """Return the globals with these names, also those of modules, as in `prices.net(order)`."""
     spaces = [function.__globals__]
-    used: list[Any] = []
+    used: list[tuple[str, Any]] = []
     for space in spaces:  # the list grows
-        for part in (space[name] for name in names if name in space):
+        for name, part in ((name, space[name]) for name in names if name in space):
             if type(part) is not ModuleType:
-                used.append(part)
-            elif not is_library(part.__name__) and all(vars(part) is not s for s in spaces):
+                used.append((name, part))
+            elif _is_own(part.__name__, package) and all(vars(part) is not s for s in spaces):
                 spaces.append(vars(part))
     return used
 
 
-def _hash_code(hashed: Any, code: CodeType) -> list[str]:
-    """Hash a function's code, and return the names that it uses."""
+def _hash_code(hashed: Any, code: CodeType, assigned: set[str]) -> list[str]:
+    """Hash a function's code, note the names that it assigns, and return all that it uses."""
+    stores = (op for op in dis.get_instructions(code) if op.opname in _STORES)
+    assigned.update(op.argval for op in stores)
     names = list(code.co_names)
     hashed.update(code.co_code)
     hashed.update(repr(code.co_names).encode())
     for const in code.co_consts:
         if isinstance(const, CodeType):
-            names += _hash_code(hashed, const)
+            names += _hash_code(hashed, const, assigned)
         elif isinstance(const, frozenset):
             hashed.update(repr(sorted(map(repr, cast("frozenset[Any]", const)))).encode())
         else:

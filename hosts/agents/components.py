@@ -27,7 +27,7 @@ from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
 from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
 from quorate.hosts.agents.messaging.calls import Calls
-from quorate.hosts.agents.messaging.dead_letters import DeadLetters
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters
 from quorate.hosts.agents.messaging.deadlocks import DeadlockDetector
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.messaging.inbox import Inbox
@@ -105,7 +105,10 @@ class AgentComponents:
             context,
             self,
             calls=self.calls,
-            dead_letters=lambda: [*self.dead_letters.all(), *self.durable_messages.dead_letters()],
+            dead_letters=lambda name: [
+                *self.dead_letters.all(),
+                *self.durable_messages.dead_letters(name),
+            ],
             anonymous=self.anonymous,
             ownership=self.ownership,
             placement=self.placement,
@@ -253,6 +256,10 @@ class AgentComponents:
         )
         self.code_search = CodeSearch(context, self, self.placement, self.migration)
         self.minority = Minority(context, self)
+
+    def dead_letter_candidates(self, id_: str) -> list[DeadLetter]:
+        """Return dead letters that include the one with this ID, if it exists."""
+        return self.dead_letters.with_id(id_) or self.durable_messages.candidates(id_)
 
     def _reports(self) -> list[Any]:
         """Collect the reports of failovers, partitions and restores."""

@@ -701,12 +701,13 @@ async def retry_dead_letter(call: Call, request: OneDeadLetter) -> RetriedDeadLe
     """
     from quorate.hosts.agents.messaging.dead_letters import find_letter
 
-    group, letters, id_ = call.host.runtime.group, call.host.agents.dead_letters, request.id
+    group, id_ = call.host.runtime.group, request.id
     await group.read_point("linearizable", call.timeout)
-    exists = any(letter.id == id_ for letter in letters())
+    letters = call.host.runtime.agents.parts.dead_letter_candidates(id_)
+    exists = any(letter.id == id_ for letter in letters)
     if (key := call.request_id) is not None:
         existed = await group.once.first(f"dead letter {id_}", key, exists, call.timeout)
         if existed and not exists:
             return RetriedDeadLetter(id_)  # An earlier request with this key has retried it.
-    await find_letter(letters(), id_).retry()
+    await find_letter(letters, id_).retry()
     return RetriedDeadLetter(id_)

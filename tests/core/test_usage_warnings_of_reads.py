@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster, run
@@ -23,6 +25,8 @@ async def careful(kv, store, log):
     await store.keys(after=last)
     assert (await kv.range()).after
     await log.read(after=log.version_of(await log.read()))
+    while rows := await kv.range():
+        await asyncio.gather(*(kv.delete(row.key) for row in rows))
 
 
 def read_with(program, rows):

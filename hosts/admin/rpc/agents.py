@@ -176,7 +176,7 @@ async def older_dead_letters(call: Call, name: str | None, skip: int) -> list[tu
 
 
 async def retry_dead(call: Call, id_: str) -> None:
-    await find_letter(call.host.agents.dead_letters(), id_).retry()
+    await find_letter(call.host.runtime.agents.parts.dead_letter_candidates(id_), id_).retry()
 
 
 async def stream(call: Call, message: Message) -> None:

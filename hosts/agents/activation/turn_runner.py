@@ -321,7 +321,7 @@ async def run_method(
 def _check_request(activation: Activation, message: Message, first: Answer | None) -> int:
     """Warn if the caller's own request ID is misused, and return the checksum of the arguments."""
     assert message.options is not None
-    arguments = checksum((*message.args, *message.kwargs.values()))
+    arguments = checksum((*message.args, *map(message.kwargs.get, sorted(message.kwargs))))
     if first is None:
         if work := message.options.get(OLD_RETRY):
             warn_of_old_retry(work, message.method)

@@ -141,7 +141,7 @@ class Agents(PublicApi):
         parts: AgentParts,
         *,
         calls: Calls,
-        dead_letters: Callable[[], list[DeadLetter]],
+        dead_letters: Callable[[str | None], list[DeadLetter]],
         anonymous: AnonymousAgents,
         ownership: Ownership,
         placement: Placement,
@@ -1216,7 +1216,7 @@ class Agents(PublicApi):
         Returns:
             The dead letters, oldest first.
         """
-        letters = sorted(self._dead_letters(), key=lambda letter: letter.at)
+        letters = sorted(self._dead_letters(name), key=lambda letter: letter.at)
         return [letter for letter in letters if name is None or letter.target == name]
 
     def reports(self) -> list[Any]:

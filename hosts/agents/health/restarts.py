@@ -146,7 +146,7 @@ class Restarts:
             wait_s = self._next_s(activation)
         if wait_s is None:
             # `TooManyCrashes` is permanent too, so a crasher stays in quarantine.
-            self._give_up(activation, describe_error(error), may_pass=not _is_permanent(error))
+            self._give_up(activation, describe_error(error), is_transient=not _is_permanent(error))
         else:
             self._later(activation, describe_error(error), wait_s, fresh=False)
 
@@ -265,15 +265,15 @@ class Restarts:
 
     # --- marking as failed ------------------------------------------------------------------------
 
-    def _give_up(self, activation: Activation, why: str, *, may_pass: bool = False) -> None:
-        """Mark the agent as failed. If the cause `may_pass`, a later call can restart it."""
+    def _give_up(self, activation: Activation, why: str, *, is_transient: bool = False) -> None:
+        """Mark the agent as failed. If its cause `is_transient`, a later call can restart it."""
         self._counts["given_up"] += 1
         name, epoch = activation.name, activation.epoch
         key = failed_agents.pause_key(activation.life)
         # A restart would skip an unfinished repair, and would evade a supervisor's policy.
         needs_repair = self._repairs.pop((name, activation.life), None)
         is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)
-        if may_pass and not (needs_repair or is_supervised):
+        if is_transient and not (needs_repair or is_supervised):
             pause = failed_agents.next_pause(self._group, activation.record)
             outlook = "until a later call restarts it"
         else:
@@ -285,7 +285,7 @@ class Restarts:
 
         async def tell() -> None:
             try:
-                if may_pass or self._group.machine.kv_get(key, CRASHES):
+                if is_transient or self._group.machine.kv_get(key, CRASHES):
                     await self._group.propose(pause, 1000, CALL_TIMEOUT_S)
                 await self.bindings.update(name, epoch, status="failed", timeout=CALL_TIMEOUT_S)
             except QuorateError as error:

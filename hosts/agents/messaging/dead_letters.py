@@ -177,6 +177,10 @@ class DeadLetters:
             self._failures.dead_letters_deleted(owner, self._group.clock.monotonic())
         return id_
 
+    def with_id(self, id_: str) -> list[DeadLetter]:
+        """Return the dead letter with this ID, if this host keeps it in memory."""
+        return [letters[id_] for letters in self._retryable.values() if id_ in letters]
+
     def all(self) -> list[DeadLetter]:
         """Return the dead letters, oldest first."""
         retryable = (letter for letters in self._retryable.values() for letter in letters.values())

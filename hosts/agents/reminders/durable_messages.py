@@ -92,6 +92,8 @@ class DurableMessages(Deliveries):
         self._senders: dict[str, str] = {}
         """Line -> the name of its sender, for the lines in `_heads`."""
         self._tidying = False
+        self._listed: dict[str, str] = {}
+        """The ID of each dead letter that was last listed -> the key of its row in `DEAD`."""
         self._dead_credit_rows = 0
         """While it is negative, the cleanups pay for the last count of the dead letters."""
 
@@ -396,25 +398,37 @@ class DurableMessages(Deliveries):
 
     # --- dead letters -----------------------------------------------------------------------------
 
-    def dead_letters(self) -> list[DeadLetter]:
-        """Return the dead letters that the Raft group stores, oldest first."""
-        found: list[DeadLetter] = []
-        machine = self._group.machine
-        for row in machine.kv_rows("", DEAD):
-            key = row.key.partition("*")[2]
-            record = machine.kv_get(key, AGENT_MESSAGES)
-            message = None if record is None else read_message(record.value)
-            if record is None or message is None or not message.why:
-                continue
-            kind = hook_of(key, message) or "tell"
-            sender = "client" if line_of(key).endswith("*client*") else message.sender
-            at = self._group.time.to_wall_ms(message.at_ms) / 1000
-            letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
-            again = partial(self._again, row.key)
-            # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
-            id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
-            found.append(RetryableLetter.of(letter, id_, message.body, again))
-        return found
+    def dead_letters(self, name: str | None = None) -> list[DeadLetter]:
+        """Return the dead letters that the Raft group stores for an agent or all, oldest first."""
+        listed = (row.key for row in self._group.machine.kv_rows("", DEAD))
+        letters = {
+            key: letter
+            for key in listed
+            if name in (None, target_of(key.partition("*")[2])) and (letter := self._letter(key))
+        }
+        if name is None:
+            self._listed.clear()
+        self._listed.update((letter.id, key) for key, letter in letters.items())
+        return list(letters.values())
+
+    def candidates(self, id_: str) -> list[DeadLetter]:
+        """Return the letters among which this ID is, without a scan if it was listed here."""
+        letter = self._letter(self._listed.pop(id_)) if id_ in self._listed else None
+        return self.dead_letters() if letter is None else [letter]
+
+    def _letter(self, listed: str) -> DeadLetter | None:
+        key = listed.partition("*")[2]
+        record = self._group.machine.kv_get(key, AGENT_MESSAGES)
+        message = None if record is None else read_message(record.value)
+        if record is None or message is None or not message.why:
+            return None
+        kind = hook_of(key, message) or "tell"
+        sender = "client" if line_of(key).endswith("*client*") else message.sender
+        at = self._group.time.to_wall_ms(message.at_ms) / 1000
+        letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
+        # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
+        id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
+        return RetryableLetter.of(letter, id_, message.body, partial(self._again, listed))
 
     async def _again(self, listed: str) -> None:
         key = listed.partition("*")[2]

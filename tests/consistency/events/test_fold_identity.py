@@ -30,6 +30,23 @@ def test_only_a_change_of_code_changes_the_identity(program):
     assert identity(program, 1) == identity(program, 1) != identity(program, 2)
 
 
+@pytest.mark.parametrize(
+    "program",
+    [
+        "seen = {}\ndef fold(s, e):\n global seen\n seen += 1",
+        "class Calls:\n seen = {}\ndef fold(s, e):\n Calls.seen += 1",
+    ],
+)
+def test_a_counter_does_not_change_the_identity(program):
+    assert identity(program, 1) == identity(program, 2)
+
+
+def test_the_modules_of_an_installed_program_count(monkeypatch):
+    monkeypatch.setattr(snapshot_policy, "is_library", lambda module: True)
+    program = PROGRAMS[7].replace("'m'", "'shop.prices'")
+    assert identity(program, 1) != identity(program, 2)
+
+
 def test_ignoring_globals_is_caught(monkeypatch):
     monkeypatch.setattr(snapshot_policy, "_globals_of", lambda *_: [])
     assert identity(PROGRAMS[0], 1) == identity(PROGRAMS[0], 2)
