@@ -210,8 +210,8 @@ def ignores_on_cancel(interrupt, job, **options):
     interrupt(job, **options)
 
 
-def reports_unbegun_step(*_):
-    return "was interrupted"
+def reports_unbegun_step(_, doubts, *cancelled):
+    return doubts._report("unbegun", "was interrupted")
 
 
 def keeps_warning_after_result(outdated_by, journal, name, row):
@@ -232,7 +232,7 @@ BUGS = [
     (LocalRuns, "_due", wakes_late, "in memory, but", 4),
     (steps, "_check_wait", refuses_passed_time, "raised UsageError", 0),
     (RunningStep, "interrupt", ignores_on_cancel, "not allowed to finish", 0),
-    (DoubtfulSteps, "inherited", reports_unbegun_step, "which never began", 7),
+    (DoubtfulSteps, "report_unfinished", reports_unbegun_step, "which never began", 0),
     (Journal, "outdated_by", keeps_warning_after_result, "which has a result", 16),
     (Body, "_on_claim", omits_lock_warning, "does not name its lock", 1),
     (Body, "_on_claim", repeats_lock_warning, "the lock was reported", 6),

@@ -43,7 +43,7 @@ MISTAKES = {
     "> -1 compares": lambda host: compared(-1),
     "Decimal": lambda host: compared(Decimal(5)),
     "type=Status": lambda host: host.kv.get("key", default=Status.NEW),
-    "Counter()": lambda host: host.kv.get("key", default=Counter()),
+    "a stored Counter": lambda host: host.kv.get("key", default=Counter()),
     "a stored Status": lambda host: host.agents.get(Holder, "holder").read(False),
 }
 

@@ -8,6 +8,7 @@ import pytest
 import quorate
 from quorate.hosts.admin.rpc import agents as served
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
+from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, until
@@ -110,3 +111,19 @@ async def test_a_client_lists_dead_letters_that_do_not_fit_one_response(monkeypa
             mailer.tell.send(digit * 10_000)
         await until(lambda: len(host.agents.dead_letters()) == 5)
         assert [one.args[0][0] for one in await client.agents.dead_letters()] == list("01234")
+
+
+@scenario
+async def test_retrying_a_listed_letter_reads_no_other(monkeypatch):
+    async with hosts() as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
+        await cluster.hosts["a"].agents.start(Mailer, "mailer")
+        mailer = client.agents.get("mailer").options(retry=RETRY, delivery="at_least_once")
+        for what in ("one", "two", "next"):
+            mailer.tell.send(what)
+        await until(lambda: len(cluster.hosts["a"].agents.dead_letters()) == 2)
+        letters = await client.agents.dead_letters()
+        Mailer.is_broken = False
+        monkeypatch.delattr(DurableMessages, "dead_letters")
+        for letter in letters:
+            await letter.retry()
+        await until(lambda: Mailer.calls.count("one") == Mailer.calls.count("two") == 3)
