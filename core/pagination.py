@@ -6,7 +6,6 @@ coroutine, so a task can run it, it runs only once, and it reads nothing until i
 
 from __future__ import annotations
 
-import asyncio  # tidy-ok: only for the timer of a warning
 import atexit
 import weakref
 from collections.abc import (
@@ -22,7 +21,6 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar, cast
 
 from quorate.core.errors import QuorateError
-from quorate.core.usage_warnings import warn_once
 
 T = TypeVar("T")
 
@@ -108,7 +106,7 @@ class Page(list[T]):
 
     def __init__(self, rows: Iterable[T] = (), after: str | None = None, cursor: int = 0) -> None:
         super().__init__(rows)
-        self._after = after
+        self.after = after
         self.cursor = cursor
         """Pass this to `watch(after=...)` to receive every change since the page was read."""
 
@@ -116,11 +114,11 @@ class Page(list[T]):
     def after(self) -> str | None:
         """The `after` argument for the next page, or None if this is the last page."""
         cut_reads.pop(self._method, None)
-        return self._after
+        return vars(self)["after"]
 
     @after.setter
     def after(self, after: str | None) -> None:
-        self._after = after
+        vars(self)["after"] = after  # where the pickles of every release have it
 
 
 class CutList(list[T]):
@@ -137,6 +135,8 @@ def expect_next_page(page: P, method: str) -> P:
 
     A caller may work on a page for any time, so the wait begins when it drops the page.
     """
+    import asyncio  # tidy-ok: for the timer of a warning; the command line must start without it
+
     page._method = method  # pyright: ignore[reportPrivateUsage]
     token = cut_reads.setdefault(method, object())
 
@@ -154,6 +154,8 @@ def expect_next_page(page: P, method: str) -> P:
 
 
 def _warn_of_cut(method: str, token: object) -> None:
+    from quorate.core.usage_warnings import warn_once  # the command line needs no `logging`
+
     if cut_reads.get(method) is token:
         warn_once(
             ("default limit", method),
@@ -272,7 +274,7 @@ class LocalPages(Page[T]):
     def _read_own(self) -> None:
         page = self._read(self._from)
         super().__init__(page, page.after, page.cursor)
-        if self._method and self._after is not None:
+        if self._method and page.after is not None:
             expect_next_page(self, self._method)
 
     async def _page(self, after: str) -> Page[T]:

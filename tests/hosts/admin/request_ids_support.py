@@ -72,6 +72,7 @@ CHANGES: dict[str, tuple[str, object]] = {
     "put_v1_hosts_id_labels": ("hosts/b/labels", {"disk": "fast"}),
     "put_v1_hosts_id_capacity": ("hosts/b/capacity", {"slots": 100}),
     "post_v1_hosts_id_reset": ("hosts/b/reset", None),
+    "post_v1_agents_name_restart": ("agents/till/restart", None),
     "post_v1_agents_name_move": ("agents/till/move", {"to": "b"}),
     "delete_v1_agents_name": ("agents/till", None),
     "post_v1_agents_stop_matching": ("agents:stop-matching", {"text": "nobody"}),
