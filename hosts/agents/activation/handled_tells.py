@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Final
+from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, RunStarted
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
@@ -27,15 +27,19 @@ class HandledTells:
             if len(self._numbers) > KNOWN_TELLS_MAX:
                 self._numbers.popitem(last=False)
 
-    def settle(self, message: Message) -> bool:
-        """Return whether a message follows no unhandled tell, and if so record that in it.
+    def settled(self, options: dict[str, Any] | None) -> dict[str, Any] | None:
+        """Return a message's options, which no longer name a predecessor that was handled.
 
-        It can then be forwarded to a host that has never seen its predecessor.
+        The message can then be forwarded to a host that has never seen that predecessor.
         """
-        options = message.options or {}
-        if options.get(FOLLOWS) in self._numbers:
-            options = message.options = {**options, FOLLOWS: 0}
-        return not options.get(FOLLOWS)
+        if options and options.get(FOLLOWS) in self._numbers:
+            return {**options, FOLLOWS: 0}
+        return options
+
+    def settle(self, message: Message) -> bool:
+        """Apply `settled` to a message, and return whether it follows no unhandled tell."""
+        options = message.options = self.settled(message.options)
+        return not (options and options.get(FOLLOWS))
 
     def check(self, message: Message) -> None:
         """Raise `NotCommitted` if the turn of a message would overtake an earlier tell."""

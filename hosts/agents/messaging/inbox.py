@@ -85,6 +85,7 @@ class Inbox:
         self._directory = parts.directory
         self._live = parts.activations.live
         self._activation_for = parts.activations.activation_for
+        self._handled_tells = parts.activations.handled_tells
         self._stand_in = parts.activations.stand_in
         self._envelopes = parts.envelopes
         parts.envelopes.to_self = lambda envelope: self._on_envelope(context.host_id, envelope)
@@ -173,7 +174,9 @@ class Inbox:
             self._give_back(origin, envelope, error)
         elif self.forwards and not hops and (forward := self._forward_for(envelope)):
             forward.origins[origin] = envelope.id
-            self._forward(origin, envelope._replace(epoch=forward.epoch), hops, forward.host)
+            options = self._handled_tells.settled(envelope.options)
+            envelope = envelope._replace(epoch=forward.epoch, options=options)
+            self._forward(origin, envelope, hops, forward.host)
         elif (
             envelope.sender_name
             and self._is_over(envelope.sender_name, envelope.sender_epoch)

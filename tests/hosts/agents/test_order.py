@@ -139,6 +139,19 @@ async def test_a_stored_tell_stays_behind_messages_on_a_slow_link(monkeypatch, f
         assert handled == [0, 1, 2]
 
 
+async def test_a_tell_that_is_forwarded_after_its_predecessor_keeps_its_place(monkeypatch):
+    async with started(3) as (cluster, log, _):
+        delay_messages(monkeypatch, cluster, 0.5)
+        send(log, "at_least_once", 0)
+        await sleep(0.45)
+        send(log, "at_least_once", 1)
+        send(log, "ask", 2)
+        await sleep(0.1)
+        await cluster.hosts["c"].agents.move("log", "b")
+        await sleep(5)
+        assert handled == [0, 1, 2]
+
+
 async def test_an_ask_stays_behind_a_stored_tell_that_its_host_has_not_applied():
     async with started(5) as (cluster, _, sender):
         if (await cluster.leader()).id == "e":
