@@ -106,7 +106,7 @@ class Page(list[T]):
 
     def __init__(self, rows: Iterable[T] = (), after: str | None = None, cursor: int = 0) -> None:
         super().__init__(rows)
-        self.after = after
+        vars(self)["after"] = after
         self.cursor = cursor
         """Pass this to `watch(after=...)` to receive every change since the page was read."""
 
