@@ -113,6 +113,8 @@ class Page(list[T]):
     @property
     def after(self) -> str | None:
         """The `after` argument for the next page, or None if this is the last page."""
+        if "after" not in vars(self):
+            raise AttributeError("after")  # a page that is read on first use has `__getattr__`
         cut_reads.pop(self._method, None)
         return vars(self)["after"]
 
