@@ -112,9 +112,13 @@ class Page(list[T]):
 
     @property
     def after(self) -> str | None:
-        """The `after` argument for the next page, or None if this is the last page."""
+        """The `after` argument for the next page, or None if this is the last page.
+
+        Raises:
+            AttributeError: The page is not read yet. A page that defers its read handles that.
+        """
         if "after" not in vars(self):
-            raise AttributeError("after")  # a page that is read on first use has `__getattr__`
+            raise AttributeError("after")
         cut_reads.pop(self._method, None)
         return vars(self)["after"]
 
