@@ -17,8 +17,9 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
+from functools import lru_cache, partial
 from io import BytesIO
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import Any, Final
 
 import cbor2
@@ -26,6 +27,12 @@ import cbor2
 from quorate.core.clock import fresh_random  # tidy-ok: the mark that tells leftover bytes
 from quorate.core.errors import Unreadable, UsageError  # tidy-ok: errors lie below everything
 from quorate.core.typed import as_plain  # tidy-ok: the half of this file that needs no cbor2
+from quorate.core.typed.details import (  # tidy-ok: as above
+    MarkedValue,
+    Reordered,
+    UnsetKey,
+    with_details,
+)
 from quorate.core.typed.exact_types import exact_form  # tidy-ok: as above
 from quorate.core.value_checks import (  # tidy-ok: the half of this file that needs no cbor2
     INT_BITS_MAX,
@@ -152,13 +159,16 @@ def _why(error: BaseException) -> str:
 # --- users' values --------------------------------------------------------------------------------
 
 
-def encode_value(value: object, *, depth_max: int = VALUE_DEPTH_MAX) -> bytes:
+def encode_value(
+    value: object, *, depth_max: int = VALUE_DEPTH_MAX, keeps_unset: bool = False
+) -> bytes:
     """Encode a user's value.
 
     The supported types are None, bool, int (up to 4096 bits), float, str, bytes, bytearray (decoded
     as bytes), list, tuple (decoded as a list), dict, datetime (aware or naive), date, Decimal and
     UUID. An instance of a subclass is decoded as the base type. Dataclasses, enum members, sets and
-    models are decoded as plain values (see `core/typed`).
+    models are decoded as plain values (see `core/typed`). `keeps_unset` also records which fields
+    of a model were not set. Compare two results only after `without_details`.
 
     Raises:
         UsageError: The value has an unsupported type, a cycle, too many levels or more than a
@@ -172,12 +182,14 @@ def encode_value(value: object, *, depth_max: int = VALUE_DEPTH_MAX) -> bytes:
             or fits(value, depth_max)
         ):
             return _cbor_dumps(value)
+        if isinstance(value, MarkedValue):
+            return value.data
         with suppress(Exception):  # the general path finds another form, or the reason
             plain = exact_form(value, iter(range(VALUE_ITEMS_MAX)))
             if fits(plain, depth_max - 1):  # a member of an enum counts as a level
-                return _cbor_dumps(plain)
-        value = _plain(value, depth_max)
-        data = recode(value)
+                detailed = with_details(value, plain, keeps_unset)
+                return _cbor_dumps(plain) if detailed is plain else recode(detailed)
+        data = recode(with_details(value, _plain(value, depth_max), keeps_unset))
         decode_value(data)
     except Malformed as error:
         raise UsageError(
@@ -295,6 +307,89 @@ def _end_of_item(data: bytes, at: int) -> int:
     return at
 
 
+# --- details in which equal values differ ---------------------------------------------------------
+#
+# A mark is a length that is written in more bytes than it needs. Every CBOR decoder accepts that,
+# so earlier releases read the same value. cbor2 itself never writes such a length.
+
+_UNSET: Final = b"\x7a\0\0"
+"""Starts the key of a field that was not set."""
+_REORDERED: Final = b"\xbb\0\0\0\0"
+"""Starts a map that is sorted in the form without details."""
+_MARK_TAG: Final = 6
+_find_unset = re.compile(_UNSET).search
+find_reordered = re.compile(_REORDERED).search
+
+
+def _write_unset_key(encoder: cbor2.CBOREncoder, key: UnsetKey) -> None:
+    name = key.encode()
+    encoder.write(_UNSET + len(name).to_bytes(2) + name)
+
+
+@lru_cache(maxsize=1024)
+def _read_unset_key(key: str, immutable: bool) -> UnsetKey:
+    return UnsetKey(key)
+
+
+def _write_reordered(encoder: cbor2.CBOREncoder, mapping: Reordered) -> None:
+    encoder.write(_REORDERED + len(mapping).to_bytes(4))
+    for part in chain(*mapping.items()):
+        encoder.encode(part)
+
+
+def _split_at(mark: bytes, data: bytes) -> list[bytes]:
+    """Split valid CBOR before each marked item. A string or a number can contain a mark's bytes."""
+    cuts = [0]
+    at = 0
+    last = data.rfind(mark)
+    while at <= last:
+        head = data[at]
+        if head == mark[0] and data.startswith(mark, at):
+            cuts.append(at)
+        size = head & 31
+        at += 1
+        if size >= 24:
+            width = 1 << (size & 3)
+            size = int.from_bytes(data[at : at + width])
+            at += width
+        if 0x40 <= head < 0x80:
+            at += size
+    return [data[start:end] for start, end in pairwise([*cuts, len(data)])]
+
+
+def _load_marked(pieces: list[bytes], read: Callable[[Any, bool], Any]) -> Any:
+    """Decode the result of `_split_at`. A tag before each marked item passes it to `read`."""
+    tagged = bytes([0xC0 + _MARK_TAG]).join(pieces)
+    return _cbor_loads(tagged, semantic_decoders=_RARE | {_MARK_TAG: read})
+
+
+def decode_marked(data: bytes) -> Any:
+    """Like `decode_value`, but return a `MarkedValue` if the value has unset fields."""
+    plain = decode_value(data)
+    if _find_unset(data) and len(pieces := _split_at(_UNSET, data)) > 1:
+        return MarkedValue(plain, data, partial(_load_marked, pieces, _read_unset_key))
+    return plain
+
+
+def without_details(data: bytes) -> bytes:
+    """Return the bytes that equal objects share, and that earlier releases wrote for them."""
+    if find_reordered(data) or _find_unset(data):
+        with suppress(Exception):  # it is not an encoded value
+            decode_value(data)
+            pieces = _split_at(_REORDERED, data)
+            return recode(_load_marked(pieces, lambda items, _: dict(sorted(items.items()))))
+    return data
+
+
+def differ_only_in_order(first: bytes, second: bytes) -> bool:
+    """Return whether two values are equal, if either has a reordered dict. Never raises."""
+    if find_reordered(first) or find_reordered(second):
+        with suppress(Exception):  # it is not an encoded value
+            sort = partial(_cbor_dumps, encoders=_WITH_CARE, canonical=True)
+            return sort(decode_value(first)) == sort(decode_value(second))
+    return False
+
+
 # --- values that cbor2 does not round-trip --------------------------------------------------------
 
 NAIVE_TIME: Final = re.compile(rb"\xc0(\x73|\x78\x1a)\d{4}-\d\d-\d\dT")
@@ -362,6 +457,8 @@ _WITH_CARE: Final[Any] = {
     Decimal: _write_decimal,
     datetime: _write_datetime,
     Unreadable: _write_unreadable,
+    UnsetKey: _write_unset_key,
+    Reordered: _write_reordered,
 }
 _USUAL: Final = _SEMANTIC | {2: _not_usual}
 _RARE: Final = _SEMANTIC | {

@@ -11,7 +11,14 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import Any, cast
 
-from quorate.core.codec import Malformed, decode_value, encode_value, recode, show_value
+from quorate.core.codec import (
+    Malformed,
+    decode_value,
+    encode_value,
+    recode,
+    show_value,
+    without_details,
+)
 from quorate.core.errors import LimitExceeded
 
 
@@ -20,7 +27,7 @@ def element_bytes(value: object, bytes_max: int, what: str) -> bytes:
 
     Raises `UsageError` if it cannot be encoded, and `LimitExceeded` above `bytes_max`.
     """
-    data = encode_value(value)
+    data = without_details(encode_value(value))
     if isinstance(value, dict | list | tuple):
         data = recode(_ordered(cast("object", value)))
     if len(data) > bytes_max:
@@ -30,7 +37,7 @@ def element_bytes(value: object, bytes_max: int, what: str) -> bytes:
 
 def as_stored(value: object) -> Any:
     """Return `value` as a read would return it. Raises `UsageError` if it cannot be encoded."""
-    return decode_value(encode_value(value))
+    return decode_value(without_details(encode_value(value)))
 
 
 def alike(value: object) -> list[bytes]:

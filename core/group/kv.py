@@ -31,7 +31,7 @@ from quorate.core.group.kv_results import (
 from quorate.core.group.lease_validity import Leased, lease_id
 from quorate.core.group.mirror import Followed, follow
 from quorate.core.group.namespaces import check_namespace, is_reserved
-from quorate.core.group.read_modify_write import UpdateTarget, change, modified
+from quorate.core.group.read_modify_write import UpdateTarget, change, comparable, modified
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
@@ -145,7 +145,7 @@ class KV:
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         check_text(key)
-        encoded = codec.encode_value(value)
+        encoded = comparable(self._group, codec.encode_value(value))
         is_plain = request_id is None and retry is None and ttl is None
         if is_plain and type(lease) is int and len(encoded) <= large_values.INLINE_BYTES_MAX:
             if acting_instance.get():
@@ -336,7 +336,7 @@ class KV:
             if conditions[1]
             else dsl.value(key) == expected
         )
-        encoded = codec.encode_value(value)
+        encoded = comparable(self._group, codec.encode_value(value))
         index, term, answer = await self._write(
             key,
             lambda held: commands.compare_and_set(
@@ -344,7 +344,7 @@ class KV:
                 encoded,
                 target=compare.target,
                 operator=compare.operator,
-                operand=compare.operand,
+                operand=comparable(self._group, compare.operand),
                 lease=held,
                 ns=self._ns,
             ),
@@ -422,7 +422,11 @@ class KV:
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         target = self._target(key, ttl)
-        modify = partial(modified, fn, default, typed.check_type(type), key)
+        kind = typed.check_type(type)
+
+        def modify(data: bytes | None) -> bytes:
+            return comparable(self._group, modified(fn, default, kind, key, data))
+
         done = await shared_updates.update(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
 
@@ -520,6 +524,7 @@ class KV:
             Unavailable: The cluster did not confirm the transaction. See the error's `outcome`.
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
+        command = comparable(self._group, command)
         self._check_writer()
         size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command):

@@ -158,6 +158,18 @@ async def change(
     )
 
 
+def comparable(group: GroupTransport, part: Any) -> Any:
+    """Sort the dicts of the objects in an encoded value or a command, if the group would compare
+    their order. It does so for large values, and below `DICT_ORDER_VERSION`."""
+    kind: Any = part.__class__
+    if kind is bytes and codec.find_reordered(part):
+        if large_values.is_large(part) or not group.may_use(commands.DICT_ORDER_VERSION):
+            return codec.without_details(part)
+    elif kind in (list, tuple) and codec.find_reordered(codec.dumps(part)):
+        return kind(comparable(group, item) for item in part)  # pyright: ignore[reportUnknownVariableType]
+    return part
+
+
 def modified(
     fn: Callable[[Any], Any], default: Any, kind: Any, key: str, data: bytes | None
 ) -> bytes:

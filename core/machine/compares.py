@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.core.codec import differ_only_in_order
 from quorate.core.machine.large_values import content_of, hash_reference, is_reference
 from quorate.core.machine.records import KvRecord
 
@@ -15,17 +16,26 @@ _ABSENT = KvRecord("", b"", 0, 0, 0, 0)
 
 
 def holds(
-    record: KvRecord | None, target: str, operator: str, operand: Any, *, hashes: bool = False
+    record: KvRecord | None,
+    target: str,
+    operator: str,
+    operand: Any,
+    *,
+    hashes: bool = False,
+    ignores_order: bool = False,
 ) -> bool:
     """Return whether a validated comparison is true for the record.
 
-    With `hashes`, a reference also equals an inline value that has its size and hash.
+    With `hashes`, a reference also equals an inline value that has its size and hash. With
+    `ignores_order`, objects are equal whatever the order of their dicts.
     """
     if target == "value":
         present: Any = None if record is None else record.value
         if present is None or operand is None:
             same = present is None and operand is None
             return same if operator == "=" else operator == "!=" and not same
+        if ignores_order and present != operand and differ_only_in_order(present, operand):
+            present = operand
         if hashes and operator == "=" and is_reference(operand) and not is_reference(present):
             present = hash_reference(present)
         if is_reference(operand) and is_reference(present):

@@ -7,13 +7,13 @@ before its first write.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.machine import lease_attachments
-from quorate.core.machine.commands import Ttl
+from quorate.core.machine.commands import DICT_ORDER_VERSION, Ttl
 from quorate.core.machine.compares import holds
 from quorate.core.machine.expiry import DEADLINE, TTL_LEASE, ExpiryIndex
 from quorate.core.machine.large_values import LargeValues, has_references
@@ -43,10 +43,23 @@ def record_of(key: str, data: bytes) -> KvRecord:
 class KvSpace:
     """The key-value space. `count` is the number of keys in all namespaces."""
 
-    __slots__ = ("_attachments", "_fx", "_get", "_put", "_resume", "count", "expiry", "large")
+    __slots__ = (
+        "_attachments",
+        "_fx",
+        "_get",
+        "_put",
+        "_resume",
+        "_version",
+        "count",
+        "expiry",
+        "large",
+    )
 
-    def __init__(self, fx: WriteBatch, attachments: Attachments, count: int) -> None:
+    def __init__(
+        self, fx: WriteBatch, attachments: Attachments, count: int, version: Callable[[], int]
+    ) -> None:
         self._fx = fx
+        self._version = version
         self._get = fx.get
         self._put = fx.put
         self._attachments = attachments
@@ -148,7 +161,8 @@ class KvSpace:
         _, _, ns, key, value, lease, target, operator, operand = command
         fx = self._fx
         record = self.record(ns, key)
-        if not holds(record, target, operator, operand):
+        ignores_order = self._version() >= DICT_ORDER_VERSION
+        if not holds(record, target, operator, operand, ignores_order=ignores_order):
             present = [0, 0] if record is None else [record.version, record.mod_revision]
             return failed("compare_failed", present)
         if lease:

@@ -107,7 +107,7 @@ class Machine(MachineReads):
         store = self._store
         fx = self._fx = self.effects = WriteBatch(store, meta.get("revision", 0))
         hung = self._attachments = Attachments(fx)
-        self._kv = KvSpace(fx, hung, meta.get("keys", 0))
+        self._kv = KvSpace(fx, hung, meta.get("keys", 0), lambda: self.command_version)
         self._kv.large.count = meta.get("large_values", 0)
         self._names = Names(fx, hung, meta.get("names", 0))
         locks = meta.get("locks", 0)

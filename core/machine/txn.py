@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.core.machine import ops
-from quorate.core.machine.commands import HASH_COMPARE_VERSION
+from quorate.core.machine.commands import DICT_ORDER_VERSION, HASH_COMPARE_VERSION
 from quorate.core.machine.compares import compared, holds
 from quorate.core.machine.expiry import TTL_LEASE
 from quorate.core.machine.kv import KvSpace, stored_key
@@ -46,11 +46,17 @@ class Transactions:
         """
         _, _, compares, then, otherwise = command
         hashes = self._version() >= HASH_COMPARE_VERSION
+        ignores_order = self._version() >= DICT_ORDER_VERSION
         held = all(
             compared(self._count(ns, key, operand + 1), operator, operand)
             if target == "count"
             else holds(
-                self._kv.record_or_tombstone(ns, key), target, operator, operand, hashes=hashes
+                self._kv.record_or_tombstone(ns, key),
+                target,
+                operator,
+                operand,
+                hashes=hashes,
+                ignores_order=ignores_order,
             )
             for ns, key, target, operator, operand in compares
         )

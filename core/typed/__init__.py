@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
 from quorate.core.typed import deserialize
 from quorate.core.typed.compiler import Compiler
+from quorate.core.typed.details import MarkedValue, restore_unset, with_details
 from quorate.core.typed.discarded_fields import CompletedRead
 from quorate.core.typed.exact_types import Check, exact_check
 from quorate.core.typed.round_trip import Tolerance, difference
@@ -72,6 +73,10 @@ class Reader(NamedTuple):
 
     def __call__(self, plain: Any) -> Any:
         """Return the declared value. Raises `ValueError`, which says what does not fit."""
+        if type(plain) is MarkedValue:
+            value = self(plain.plain)
+            restore_unset(value, plain.load_marks())
+            return value
         value = self.read(plain, {})
         if self.may_discard:
             CompletedRead(plain, value, self.read).warn_of_discarded_fields()
@@ -79,13 +84,14 @@ class Reader(NamedTuple):
 
     def again(self, value: object) -> Any:
         """Read a value that may have been rebuilt already. Raises `ValueError`."""
-        if is_plain(value):
+        if type(value) is MarkedValue or is_plain(value):
             return self(value)
-        plain = _flatten(value, None)
+        plain = with_details(value, _flatten(value, None), keeps_unset=False, reordered=dict)
         back = self.read(plain, {})
         if type(value) is not type(back) and isinstance(value, type(back)):
             return value
         CompletedRead(plain, back, self.read).warn_of_discarded_fields()
+        restore_unset(back, with_details(value, plain, keeps_unset=True))
         return back
 
     def check(self, value: object) -> None:

@@ -49,7 +49,7 @@ class CompletedRead(NamedTuple):
         kind: Any = built.__class__
         if plain is built or plain.__class__ not in _NESTED:
             return
-        attributes = _attributes(kind)
+        attributes = attributes_by_key(kind)
         if attributes and "root" in attributes and getattr(kind, "__pydantic_root_model__", False):
             self._compare(plain, built.root, kind, "")
         elif plain.__class__ is list:
@@ -115,10 +115,13 @@ def _examined(kind: type[Any]) -> set[str]:
 
 
 @lru_cache(maxsize=1024)
-def _attributes(kind: Any) -> dict[object, str] | None:
+def attributes_by_key(kind: Any) -> dict[object, str] | None:
     """Return the attribute for each key that a class reads, or None if it is not such a class."""
     if is_model(kind):
-        return pydantic_support.input_keys(kind)
+        fields = kind.model_fields.items()
+        aliases = {field.serialization_alias or name: name for name, field in fields}
+        is_aliased = kind.model_config.get("serialize_by_alias")
+        return (aliases if is_aliased else {}) | pydantic_support.input_keys(kind)
     if dataclasses.is_dataclass(kind):
         return {field.name: field.name for field in dataclasses.fields(kind)}
     if hasattr(kind, "__struct_fields__"):

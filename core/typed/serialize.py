@@ -35,6 +35,7 @@ def flatten(value: Any, inspect: Inspect | None = None, *, in_object: bool = Fal
     """Return the plain form of a value.
 
     Sets, and dicts inside objects, are sorted, so that equal objects are encoded as equal bytes.
+    `details.py` restores the order of the dicts.
 
     Raises:
         TypeError: A part has no plain form.
@@ -77,15 +78,15 @@ def _flatten_dict(value: Any, inspect: Inspect | None, *, in_object: bool) -> di
     if in_object:
         with suppress(TypeError):  # keys of mixed types keep their order
             keys = sorted(value)
-    plain = {
-        key if type(key) is str else _hashable(flatten(key)): flatten(
-            value[key], inspect, in_object=in_object
-        )
-        for key in keys
-    }
+    plain = {plain_key(key): flatten(value[key], inspect, in_object=in_object) for key in keys}
     if len(plain) != len(value):
         raise ValueError("two keys of a dict have the same plain form")
     return plain
+
+
+def plain_key(key: object) -> object:
+    """Return the plain form of a dict's key."""
+    return key if type(key) is str else _hashable(flatten(key))
 
 
 def _hashable(key: Any) -> object:

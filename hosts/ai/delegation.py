@@ -19,6 +19,7 @@ from pydantic_ai import RunContext, RunUsage, Tool, ToolFailed
 
 from quorate.core import errors
 from quorate.core.tasks import start_task
+from quorate.core.typed.details import unmarked
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import without_start
@@ -180,7 +181,8 @@ class Delegation:
         """Add the usage of each complete child answer, which includes that of its children."""
         for link in self._answers(run):
             if (child := find_run(self._group, link.child)[1]).note:  # its result is a `Reply`
-                usage.incr(RunUsage(**Usage(*answer_of(self._group, child)[1])._asdict()))
+                reply = unmarked(answer_of(self._group, child))
+                usage.incr(RunUsage(**Usage(*reply[1])._asdict()))
 
     async def harmless_steps(
         self, run: str, caller: Agent, tools: Iterable[Specialist]

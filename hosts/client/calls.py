@@ -57,7 +57,7 @@ from quorate.hosts.model.message import (
 )
 from quorate.hosts.model.old_retries import OLD_RETRY, warn_of_old_retry
 from quorate.hosts.model.repeated_attempts import warn_if_repeated
-from quorate.hosts.model.signatures import Signature
+from quorate.hosts.model.signatures import Signature, read_answer
 
 Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""
@@ -77,7 +77,7 @@ class RemoteAsk:
 
     def _made(self, answer: tuple[Any, bool]) -> Any:
         value, self.degraded = answer
-        return value if self._signature is None else self._signature.made(value)
+        return read_answer(self._signature, value)
 
     @property
     def is_stoppable(self) -> bool:
@@ -112,7 +112,7 @@ class RemoteStreamAsk:
     async def next(self) -> Any:
         piece = await self._exchange.next()
         self.cursor += 1
-        return piece if self._signature is None else self._signature.made(piece)
+        return read_answer(self._signature, piece)
 
     def leave(self, why: str) -> None:
         self._exchange.cancel()

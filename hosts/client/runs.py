@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Never, TypeVar, Unpack, cast
 
+from quorate.core import codec
 from quorate.core.background_calls import call_context
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
@@ -35,7 +36,7 @@ from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.user_code.value_validation import check_id
+from quorate.hosts.user_code.value_validation import check_id, encoded
 
 R = TypeVar("R")
 Heard = dict[str, Any] | NotFound | None
@@ -109,6 +110,7 @@ class RemoteRun(Run[R]):
         return read_result(with_note(value, note), self._made)
 
     async def send(self, name: str, value: Any = None, **change: Unpack[WriteKeywords]) -> None:
+        value = codec.decode_marked(encoded(value, f"{name!r} for run {self.id!r}"))
         self.heard = await self._transport.order("run.send", self.id, name, value, **change)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:

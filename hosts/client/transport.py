@@ -76,7 +76,9 @@ class RemoteTransport:
         return self.rng.getrandbits(ID_BITS) or 1
 
     def may_use(self, version: int) -> bool:
-        return True  # the host refuses a command that the group does not support
+        # The host refuses a command that the group does not support. A comparison looks the same
+        # in every version, however, so only a host of this release can be left to adapt it.
+        return version < commands.DICT_ORDER_VERSION or self.link.is_host_current
 
     def seconds(self, timeout: float | None) -> float:
         return self.link.timeout_s if timeout is None else check_timeout(timeout)

@@ -18,6 +18,7 @@ from quorate.core.errors import AgentError, LimitExceeded, QuorateError, Unreada
 from quorate.core.machine import records
 from quorate.core.old_releases import UNSUPPORTED, Unsupported
 from quorate.core.pagination import Page
+from quorate.core.typed.details import MarkedValue
 from quorate.core.value_checks import has_naive_time
 from quorate.hosts.agents.api.listing import AgentInfo
 from quorate.hosts.agents.directory.directory import Location
@@ -98,6 +99,8 @@ def _packed(value: Any, depth: int, encode: Encode) -> Any:
         return ["TakenBack", value.pieces]
     if isinstance(value, QuorateError):
         return _packed_error(value, depth, encode)
+    if kind is MarkedValue:
+        return ["value", encode(value), "marked"]  # earlier releases ignore the third part
     return ["value", encode(value)]
 
 
@@ -126,7 +129,7 @@ def _unpacked(packed: Any) -> Any:
         return packed
     kind, parts = packed[0], packed[1:]
     if kind == "value":
-        return codec.decode_value(parts[0])
+        return (codec.decode_marked if parts[1:] else codec.decode_value)(parts[0])
     if kind == "error":
         error = error_of(parts[0])
         for name in parts[1].keys() & DETAILS:

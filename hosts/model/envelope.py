@@ -35,6 +35,7 @@ from quorate.core.overload_errors import (
     MailboxTimeout,
     OverloadTimeout,
 )
+from quorate.core.typed.details import MarkedValue, unmarked
 from quorate.core.value_checks import is_simple, writable
 from quorate.hosts.model.message import WAIT_S, Message, Sender
 from quorate.hosts.user_code.failures import text_of
@@ -183,13 +184,22 @@ def too_new(target: str, method: str, host: str) -> errors.NotCommitted:
 # --- values ---------------------------------------------------------------------------------------
 
 
+class MarkedArgs(tuple[Any, ...]):
+    """The decoded `args` of a call that has unset fields. A method gets only the items."""
+
+    call: MarkedValue
+
+
 def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> bytes:
     """Encode the arguments of a call. Raises `UsageError` if one cannot be encoded."""
+    if type(args) is MarkedArgs and args.call.plain[1:] == ([kwargs] if kwargs else []):
+        return args.call.data  # the call is only passed on
     try:
         if not kwargs and len(args) == 1 and is_simple(args[0]):
             body = _ONE_ARGUMENT + codec.dumps(args[0])
         else:
-            body = codec.encode_value([list(args), kwargs] if kwargs else [list(args)])
+            parts = [list(args), kwargs] if kwargs else [list(args)]
+            body = codec.encode_value(parts, keeps_unset=True)
     except UsageError as error:
         raise UsageError(f"{what}: the arguments cannot be encoded: {error}") from error
     if len(body) > BODY_BYTES_MAX:
@@ -201,9 +211,10 @@ def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> byt
 
 def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """Decode (args, kwargs). Raises `UsageError` if they are malformed."""
-    if body[:2] == _ONE_ARGUMENT and len(body) <= _SHORT_BYTES:
+    if body[:2] == _ONE_ARGUMENT and len(body) <= _SHORT_BYTES and body[2:3] < b"\x80":  # a scalar
         return (codec.decode_value(body[2:]),), {}
-    parts: list[Any] = codec.decode_value(body)
+    call = codec.decode_marked(body)
+    parts: list[Any] = unmarked(call)
     if type(parts) is not list or not 0 < len(parts) < 3:
         raise UsageError("malformed arguments")
     args: list[Any]
@@ -211,7 +222,11 @@ def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     args, kwargs = parts if len(parts) == 2 else (*parts, {})
     if type(args) is not list or type(kwargs) is not dict:
         raise UsageError("malformed arguments")
-    return tuple(args), kwargs
+    if call is parts:
+        return tuple(args), kwargs
+    marked = MarkedArgs(args)
+    marked.call = call
+    return marked, dict(kwargs)
 
 
 def of_message(message: Message, sender: Sender, target: str, epoch: int, now: float) -> Envelope:
@@ -243,7 +258,7 @@ def encode_within(
 ) -> bytes:
     """Encode the value that errors call `what`. Raises `UsageError`, `LimitExceeded`."""
     try:
-        body = codec.encode_value(value)
+        body = codec.encode_value(value, keeps_unset=True)
     except UsageError as error:
         raise UsageError(f"{what} cannot be encoded: {error}") from error
     if len(body) > bytes_max:
@@ -254,10 +269,10 @@ def encode_within(
 
 
 def isolated_answer(value: object, what: str) -> Any:
-    """Copy a result as a remote call would."""
+    """Copy a result as a remote call would. The copy can be a `MarkedValue`."""
     if is_simple(value):
         return value
-    return codec.decode_value(encode_within(value, f"{what}: the result"))
+    return codec.decode_marked(encode_within(value, f"{what}: the result"))
 
 
 # --- errors ---------------------------------------------------------------------------------------

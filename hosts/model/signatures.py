@@ -8,13 +8,16 @@ its calls cost nothing extra.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, get_origin
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, get_origin
 
 from quorate.core import typed
 from quorate.core.errors import UsageError
+from quorate.core.typed.details import restore_unset, unmarked
 from quorate.core.typed.results import check_result, result_reader
 from quorate.core.typed.type_hints import Hint, call_signature, function_hints
 from quorate.core.value_checks import is_plain
+from quorate.hosts.model.envelope import MarkedArgs
 
 Convert = Callable[[typed.Reader, Any], Any]
 
@@ -40,7 +43,10 @@ class Signature(NamedTuple):
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Rebuild the arguments. Raises `UsageError`, which names the one that does not fit."""
-        return self._each(typed.Reader.__call__, args, kwargs)
+        rebuilt = self._each(typed.Reader.__call__, args, kwargs)
+        if type(args) is MarkedArgs:
+            restore_unset(rebuilt, args.call.load_marks())
+        return rebuilt
 
     def check(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         """Raise `UsageError` at the caller for an argument that would be refused or changed."""
@@ -78,12 +84,24 @@ class Signature(NamedTuple):
 
     def made(self, value: object) -> Any:
         """Rebuild the result. A plain result that does not fit the annotation stays as it is."""
-        if self.answer is None:
-            return value
-        try:
-            return self.answer(value)
-        except ValueError:
-            return value
+        if self.answer is not None:
+            with suppress(ValueError):
+                return self.answer(value)
+        return unmarked(value)
+
+
+class _Relay(Signature):
+    def made(self, value: object) -> Any:
+        return value
+
+
+RELAY: Final = _Relay("", (), {}, None)
+"""The signature of a call whose result is only encoded again. It keeps a `MarkedValue`."""
+
+
+def read_answer(signature: Signature | None, value: object) -> Any:
+    """Return a decoded result as its caller gets it."""
+    return unmarked(value) if signature is None else signature.made(value)
 
 
 def _checked(reader: typed.Reader, value: Any) -> Any:

@@ -24,6 +24,7 @@ from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
 from quorate.core.tasks import resolve, start_task
+from quorate.core.typed.details import unmarked
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.old_retries import old_retry
@@ -87,7 +88,7 @@ class Stage:
 
     def read(self, value: Any) -> Any:
         """Convert a job's value to the type of the function's parameter."""
-        return self._read.again(value) if self._read is not None and self._read.converts else value
+        return self._read.again(value) if self._read and self._read.converts else unmarked(value)
 
     async def call(self, value: Any) -> Any:
         """Call the stage's function, in a thread if it is a plain function.
@@ -302,7 +303,7 @@ class Worker:
     ) -> tuple[Verdict, list[asyncio.Future[None]]]:
         """Make one attempt. Return its report, and a future for each thread that still runs."""
         try:
-            value = job if type(stage) is ReportingStage else stage.read(job.value)
+            value = job if type(stage) is ReportingStage else stage.read(job._marked_value())  # pyright: ignore[reportPrivateUsage]
         except Exception as error:  # a worker with newer code may be able to read it
             return self._decline(job, error), []
         loop = self._loop

@@ -12,6 +12,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
 from quorate.core.public_api import PublicApi
+from quorate.core.typed.details import unmarked
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, describe_large, encoded
@@ -120,12 +121,15 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         Raises:
             UsageError: The job was listed, and its value is too large for a list. Use `Queue.get`.
         """
+        return unmarked(self._marked_value())
+
+    def _marked_value(self) -> Any:
         if len(self._data) == REFERENCE_BYTES and is_reference(self._data):
             raise UsageError(
                 f"job {self.id!r} has {describe_large(self._data)}, which was not loaded: use "
                 f"queue.get({self.id!r})"
             )
-        value, kind = codec.decode_value(self._data), self._ref.type
+        value, kind = codec.decode_marked(self._data), self._ref.type
         if kind is object or self.stage or self.status == "done":
             return value
         return typed.read(value, kind, f"job {self.id!r}")

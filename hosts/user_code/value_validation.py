@@ -46,7 +46,7 @@ def check_size(data: bytes, what: str, bytes_max: int = VALUE_BYTES_MAX) -> byte
 def encoded(value: object, what: str, bytes_max: int = LARGE_VALUE_BYTES_MAX) -> bytes:
     """Encode a value for storage in the group. Raises `UsageError`, `LimitExceeded`."""
     try:
-        data = codec.encode_value(value)
+        data = codec.encode_value(value, keeps_unset=True)
     except UsageError as error:
         raise UsageError(f"{what} cannot be stored: {error}") from error
     return check_size(data, what, bytes_max)

@@ -15,6 +15,7 @@ from quorate.core import codec
 from quorate.core.errors import NoLeader, Unavailable, UsageError
 from quorate.core.group.kv import RANGE_KEYS_MAX
 from quorate.core.group.namespaces import is_reserved
+from quorate.core.group.read_modify_write import comparable
 from quorate.core.group.ttl import require_start_ms
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.group.watch import Watch
@@ -102,6 +103,9 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
     commands.validate(command)
     _check_allowed(call, command)
     group = call.host.runtime.group
+    op = command[-1][0] if command[0] == ops.ONCE else command[0]
+    if group.machine.command_version < commands.DICT_ORDER_VERSION and op not in OTHERS:
+        command = comparable(group, command)  # a client does not know the version
     if commands.is_new(command):
         await group.once.begin(call.left_s)
     if commands.has_uploads(command):

@@ -14,9 +14,12 @@ from quorate.hosts.admin.rpc.agents import Message, opened
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.runs.listing import describe_all
+from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import read_page
 from quorate.hosts.agents.runs.watch import find_run
 from quorate.hosts.model.envelope import error_of
+from quorate.hosts.model.signatures import RELAY
+from quorate.hosts.user_code.value_validation import check_id
 
 
 def _invocation(call: Call, message: Message) -> Invocation:
@@ -82,7 +85,7 @@ async def describe(call: Call, run: str) -> Any:
 
 async def answer(call: Call, run: str) -> Any:
     try:
-        value = await call.host.runs.get(run)
+        value = await Run[Any](call.host.runtime.group, check_id(run), RELAY.made)
     except QuorateError as error:
         if not _is_its_own(call, run, error):
             raise

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, cast
 
-from quorate.core.codec import decode_value
+from quorate.core.codec import decode_marked
 from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.activation import message_loop
@@ -49,7 +49,7 @@ class NoState:
 
     async def find(self, id_: str, *_: object) -> Answer | None:
         answer = self._answers.get(id_)
-        return None if answer is None else Answer(decode_value(answer))
+        return None if answer is None else Answer(decode_marked(answer))
 
     def keep(self, id_: str, value: object, turn: Turn, *_: object) -> None:
         self._answers[id_] = encoded(value, turn.message.method)

@@ -13,6 +13,7 @@ from typing import Any, Protocol, cast
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.histogram import Histogram
+from quorate.core.typed.details import MarkedValue
 from quorate.core.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
@@ -21,6 +22,7 @@ from quorate.hosts.agents.messaging.send_order import Route
 from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.message import PATIENT, Message
+from quorate.hosts.model.signatures import read_answer
 from quorate.hosts.model.turn import Turn
 
 
@@ -196,8 +198,8 @@ class OutgoingMessage(Message):
         if not ok and self.options and isinstance(value, OutcomeUnknown) and not value.request_id:
             # The message's request ID does not protect an update that the method made.
             value.request_id = "" if was_attempt(value) else self.options.get("request_id", "")
-        if ok and self.known is not None and self.known.signature is not None:
-            value = self.known.signature.made(value)
+        if ok and (self.known is not None or type(value) is MarkedValue):
+            value = read_answer(self.known and self.known.signature, value)
         if is_refused and (future := self.future) is not None:
             fail_soon(future, cast(Exception, value))
             self.future = None

@@ -32,7 +32,7 @@ from quorate.hosts.agents.messaging.outgoing_message import Caller, OutgoingMess
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import Message, Origin
-from quorate.hosts.model.signatures import Signature
+from quorate.hosts.model.signatures import Signature, read_answer
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -136,8 +136,7 @@ class StreamAsk(OutgoingMessage):
         ) and not self.ended:
             self._acknowledged, self._read_bytes = self.cursor, 0
             self.caller.tell_host_of(self, [wire.READ, self.id, self.cursor])
-        piece = codec.decode_value(body)
-        return piece if self.signature is None else self.signature.made(piece)
+        return read_answer(self.signature, codec.decode_marked(body))
 
     def _check_complete(self, count: object) -> None:
         if count != self.cursor:

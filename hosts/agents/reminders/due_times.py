@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
+from quorate.core.codec import without_details
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine.limits import REMINDER_BYTES_MAX, REMINDER_ID_BYTES_MAX
 from quorate.core.machine.records import Reminder
@@ -91,7 +92,8 @@ def stands_already(present: Reminder, wanted: Plan, data: bytes, *, at: bool) ->
     Otherwise a reminder that every activation sets might never fire. `at` is true if the request
     names a specific time.
     """
-    if not wanted.period_ms or present.period_ms != wanted.period_ms or present.data != data:
+    is_same = without_details(present.data) == without_details(data)
+    if not wanted.period_ms or present.period_ms != wanted.period_ms or not is_same:
         return False
     shift_ms = (present.due_ms - wanted.due_ms) % wanted.period_ms
     tolerance_ms = min(DRIFT_MAX_MS, wanted.period_ms // 10)

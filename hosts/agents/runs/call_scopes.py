@@ -16,6 +16,7 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.background_calls import until_answered
+from quorate.core.codec import without_details
 from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
@@ -76,7 +77,7 @@ _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
 
 def content_of(recipient: str, options: list[object], *values: bytes) -> str:
     """Return the `Link.content` of a call with these options and encoded arguments."""
-    hashes = [blake2b(value).hexdigest() for value in values]
+    hashes = [blake2b(without_details(value)).hexdigest() for value in values]
     return f"{recipient} {digest(f'{options} {hashes}'):015x}"
 
 

@@ -45,6 +45,7 @@ from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.names import check_durable
+from quorate.hosts.model.signatures import RELAY
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import check_id
 
@@ -105,8 +106,8 @@ def _checked_body(to: To, args: Args, kwargs: Named) -> tuple[bytes, ProxyTypeIn
 
 def _exactly_once_options(to: To, known: ProxyTypeInfo, **more: Any) -> Named:
     """Return the options for sending arguments that `_checked_body` has checked already."""
-    without_signature = known._replace(signature=None)
-    return {**(to.options or {}), KNOWN: without_signature, "delivery": "exactly_once", **more}
+    relayed = known._replace(signature=RELAY)
+    return {**(to.options or {}), KNOWN: relayed, "delivery": "exactly_once", **more}
 
 
 def _with_stable_id(agent: str, method: str, args: Args, kwargs: Named, options: Named) -> Named:

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from contextvars import Context
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core import codec
 from quorate.core.errors import RunStarted
 from quorate.core.tasks import shield
+from quorate.core.typed.details import MarkedValue, unmarked
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.signatures import read_answer
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.ask_retry import AskHandle
     from quorate.hosts.agents.messaging.invocation import To
     from quorate.hosts.agents.runs.call_scopes import BodyScope, StepScope
     from quorate.hosts.agents.runs.children import Children
+
+_RESULT_PREFIX: Final = codec.dumps({"result": None})[:-1]
+"""What precedes the encoded result in the ask's row."""
 
 
 class RecordedAsk:
@@ -69,23 +75,29 @@ class RecordedAsk:
         return sent
 
     async def _result(self, scope: BodyScope) -> Any:
-        answer = await scope.record(self._name, self._answer)
+        recorded = await scope.record(self._name, self._answer)
+        answer = unmarked(recorded)
         if "run" in answer:
             self.future.add_done_callback(lambda task: task.exception())  # it need not be awaited
             text = f"the call started run {answer['run']!r}, which continues"
             raise RunStarted(text, run=answer["run"])
-        signature = self._known.signature
-        return signature.made(answer["result"]) if signature else answer["result"]
+        result = answer["result"]
+        if recorded is not answer:
+            result = codec.decode_marked(recorded.data.removeprefix(_RESULT_PREFIX))
+        return read_answer(self._known.signature, result)
 
-    async def _answer(self, step: StepScope) -> dict[str, Any]:
+    async def _answer(self, step: StepScope) -> object:
         if (link := step.children.link(self._name)) and link.started:
             return {"run": link.started}
         sent = self._sent or self._send(step.children)
         assert sent.future is not None
         try:
-            return {"result": await shield(sent.future)}
+            result = await shield(sent.future)
         except RunStarted as started:
             return {"run": started.run}
+        if type(result) is MarkedValue:
+            return codec.decode_marked(_RESULT_PREFIX + result.data)
+        return {"result": result}
 
     def cancel(self) -> bool:
         """See `AskHandle`."""

@@ -7,6 +7,8 @@ as without it.
 from collections.abc import Callable
 from typing import Any
 
+from quorate.core.typed.details import unmarked
+
 
 class NoteMixin:
     """A mixin for a sequence that has a note outside its items."""
@@ -26,7 +28,7 @@ def note_of(value: object) -> str:
 def with_note(value: Any, note: str) -> Any:
     """Attach a note to a `NoteMixin` value, or to a copy of a plain result."""
     if note:
-        value = value if isinstance(value, NoteMixin) else _NotedList(value)
+        value = value if isinstance(value, NoteMixin) else _NotedList(unmarked(value))
         vars(value)["_note"] = note
     return value
 
@@ -35,5 +37,5 @@ def read_result(plain: Any, read: Callable[[Any], Any] | None) -> Any:
     """Convert a plain result for the program. Only a `NoteMixin` type keeps the note."""
     if note := note_of(plain):
         plain = list(plain)
-    value = plain if read is None else read(plain)
+    value = unmarked(plain) if read is None else read(plain)
     return with_note(value, note) if isinstance(value, NoteMixin) else value

@@ -62,7 +62,7 @@ def saved_progress(default: Any = None, *, type: Any = object) -> Any:
     if (row := children.journal.steps.get(name)) is None:
         return default
     output.skip_to(row.attempts)
-    return typed.read(codec.decode_value(row.value), type, "the progress of a step")
+    return typed.read(codec.decode_marked(row.value), type, "the progress of a step")
 
 
 def _attempt(what: str) -> tuple[Children, str, StepOutput]:

@@ -153,7 +153,7 @@ class StoredResults:
                     f"agent {agent!r}: request ID {id_!r:.60} was already used for {first!r}, not "
                     f"{method!r}: give each request its own ID"
                 )
-            return Answer(codec.decode_value(answer), *more[:1])
+            return Answer(codec.decode_marked(answer), *more[:1])
         kept, sizes, now_ms = self._kept, self._sizes, group.time.now_ms()
         while kept and (kept[0][0] < now_ms or kept[0][1] not in sizes):
             sizes.discard(heapq.heappop(kept)[1])
@@ -189,7 +189,7 @@ class StoredResults:
 def encoded(value: object, what: str) -> bytes:
     """Encode a result for storage. Raises `UsageError`."""
     try:
-        answer = codec.encode_value(value)
+        answer = codec.encode_value(value, keeps_unset=True)
     except UsageError as error:
         raise UsageError(f"{what}: the result cannot be encoded: {error}") from error
     if len(answer) > ANSWER_BYTES_MAX:

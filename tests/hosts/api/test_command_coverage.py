@@ -114,6 +114,7 @@ def client_may_propose(command, version=commands.COMMAND_VERSION):
     call = Mock(role="admin")
     group = call.host.runtime.group
     group.propose = AsyncMock()
+    group.machine.command_version = version
     group.may_use = group.versions.may_use = lambda needed: needed <= version
     group.once.begin = require(commands.REQUESTS_VERSION)
     group.large.begin = require(commands.LARGE_VERSION)

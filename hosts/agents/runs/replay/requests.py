@@ -70,7 +70,7 @@ class Request(asyncio.Future[StepRow]):
         if self.reader is None:
             return True
         try:
-            self.read_ahead = value, self.reader(codec.decode_value(value))
+            self.read_ahead = value, self.reader(codec.decode_marked(value))
         except Exception:
             return False
         return True

@@ -1,0 +1,120 @@
+"""What equal values may differ in: the order of a dict in an object, and a model's unset fields.
+
+`serialize.py` omits both, so that equal values have one plain form. This module adds them to that
+form, and `core/codec.py` writes them as marks that earlier releases ignore. Programs only ever see
+ordinary dicts and strings, never the classes below.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, Final
+
+from quorate.core.typed.discarded_fields import attributes_by_key
+from quorate.core.typed.serialize import plain_key
+from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
+
+_NESTED: Final = frozenset((dict, list, tuple))
+
+
+class Reordered(dict[Any, Any]):
+    """A dict in its own order, which is sorted in the form without details."""
+
+
+class UnsetKey(str):
+    """The key of a model's field that was not set."""
+
+
+@dataclass(slots=True)
+class MarkedValue:
+    """A decoded value that has unset fields, on its way to a `Reader` or to be encoded again."""
+
+    plain: Any
+    data: bytes
+    load_marks: Callable[[], Any]
+    """Returns `plain` with an `UnsetKey` for each unset field."""
+
+
+def unmarked(value: Any) -> Any:
+    """Return what a program gets if it names no type."""
+    return value.plain if type(value) is MarkedValue else value
+
+
+def with_details(
+    value: Any, plain: Any, keeps_unset: bool, reordered: type[Any] = Reordered
+) -> Any:
+    """Add the details of a value to its plain form. Returns `plain` itself if there are none.
+
+    A dict whose order differs from that in `plain` becomes an instance of `reordered`.
+    """
+    if plain is value or plain.__class__ not in _NESTED:
+        return plain
+    result = plain
+    for key, part, item in _nested_parts(value, plain):
+        if (detailed := with_details(part, item, keeps_unset, reordered)) is not item:
+            if result is plain:
+                result = plain.copy()
+            result[key] = detailed
+    if plain.__class__ is not dict:
+        return result
+    if isinstance(value := _without_root(value), dict):
+        keys = list(map(plain_key, value))  # pyright: ignore[reportUnknownArgumentType]
+        if keys != list(plain) and plain.keys() == set(keys):  # a serialiser may change the keys
+            return reordered({key: result[key] for key in keys})
+    elif keeps_unset and (optional := _optional_fields(value.__class__)):
+        explicit = value.__pydantic_fields_set__
+        if unset := {key: mark for key, (name, mark) in optional.items() if name not in explicit}:
+            return dict(zip(map(unset.get, result, result), result.values(), strict=True))
+    return result
+
+
+def restore_unset(value: Any, marked: Any) -> None:
+    """Mark fields as unset in the models that were built from `marked`. Their values stay."""
+    if marked.__class__ not in _NESTED:
+        return
+    if marked.__class__ is dict and (optional := _optional_fields(value.__class__)):
+        unset = [optional[key][0] for key in marked if type(key) is UnsetKey and key in optional]
+        value.__pydantic_fields_set__.difference_update(unset)
+    for _, part, item in _nested_parts(value, marked):
+        restore_unset(part, item)
+
+
+def _nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
+    """Return (key or index, part of the value, plain form) for the parts that are containers."""
+    is_dict = plain.__class__ is dict
+    if _NESTED.isdisjoint(map(type, plain.values() if is_dict else plain)):
+        return []
+    value = _without_root(value)
+    parts: Any = value
+    if not is_dict:
+        parts = dict(enumerate(parts if isinstance(value, list | tuple | deque) else ()))
+    elif isinstance(value, dict):
+        parts = dict(zip(map(plain_key, parts), parts.values(), strict=True))
+    else:
+        names = attributes_by_key(value.__class__) or {}
+        parts = {key: getattr(value, names.get(key, str(key)), None) for key in plain}
+    items = plain.items() if is_dict else enumerate(plain)
+    return [(key, parts.get(key), item) for key, item in items if item.__class__ in _NESTED]
+
+
+def _without_root(value: Any) -> Any:
+    return value.root if _is_root_model(value.__class__) else value
+
+
+@lru_cache(maxsize=1024)
+def _is_root_model(kind: Any) -> bool:
+    return getattr(kind, "__pydantic_root_model__", False)
+
+
+@lru_cache(maxsize=1024)
+def _optional_fields(kind: Any) -> dict[object, tuple[str, UnsetKey]]:
+    """Return the attribute and the mark for each key of a model's fields that have a default."""
+    names = (attributes_by_key(kind) or {}) if is_model(kind) else {}
+    return {
+        key: (name, UnsetKey(key))
+        for key, name in names.items()
+        if not kind.model_fields[name].is_required()
+    }
