@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Any
 
 import pytest
 
@@ -15,7 +14,6 @@ from quorate.core.machine import commands, compares
 from tests.core.typed.test_details import Address, Change, Query, assert_ordinary, details
 
 CHANGE = Change(homes=[Address(scores={"b": 1, "a": 2})], anything={"y": 1, "x": 2})
-received: list[Any] = []
 
 
 async def identity(change: Change) -> Change:
@@ -24,6 +22,7 @@ async def identity(change: Change) -> Change:
 
 class Editor(quorate.Agent):
     consistency = "strong"
+    notes: asyncio.Queue
 
     async def echo(self, change: Change) -> Change:
         return change
@@ -36,7 +35,7 @@ class Editor(quorate.Agent):
         yield change
 
     async def note(self, change: Change) -> None:
-        received.append(change)
+        Editor.notes.put_nowait(change)
 
     async def pass_on(self, change: Change) -> None:
         self.agents.get(Editor, "other").options(delivery="exactly_once").tell.note(change)
@@ -62,13 +61,13 @@ class Editor(quorate.Agent):
         assert_ordinary(await nameless.child(change))
         assert_ordinary(await nameless.options(delivery="exactly_once").ask.echo(change))
         results.append(await quorate.receive("change", type=Change))
-        await quorate.sleep(20 if change.name else 0)
         return results
 
 
 async def results_of_calls(caller) -> list[Change]:
     """Send `CHANGE` on every route from a host or a client, and return what arrives."""
-    editor, received[:] = caller.agents.get(Editor, "e"), []
+    Editor.notes = asyncio.Queue()
+    editor = caller.agents.get(Editor, "e")
     once = editor.options(request_id=f"{id(caller)}")
     results = [await editor.echo(CHANGE), await editor.echo(change=CHANGE)]
     results += [await once.echo(CHANGE), await once.echo(CHANGE), await editor.child(CHANGE)]
@@ -90,9 +89,7 @@ async def results_of_calls(caller) -> list[Change]:
         [piece async for piece in nameless.pieces(CHANGE)],
     ):
         assert_ordinary(plain)
-    while len(received) < 4:
-        await asyncio.sleep(0.05)
-    return results + received
+    return results + [await Editor.notes.get() for _ in range(4)]
 
 
 async def results_of_jobs(caller) -> list[Change]:
@@ -141,22 +138,21 @@ def test_every_route_keeps_the_details(hosts):
 
 
 def test_a_replay_after_a_restart_has_the_details():
-    change = CHANGE.model_copy(update={"name": "slow"})
-
     async def main() -> None:
+        Editor.notes = asyncio.Queue()
         async with VirtualCluster.local(1) as cluster:
             host = cluster.hosts["a"]
             host.agents.register(Editor)
-            started = await host.runs.start(host.agents.get(Editor, "e").workflow(change))
-            await started.send("change", change)
-            await asyncio.sleep(5)
+            started = await host.runs.start(host.agents.get(Editor, "e").workflow(CHANGE))
+            await Editor.notes.get()  # the typed steps have been recorded
             await cluster.stop_host("a")
             host = await cluster.restart("a")
             host.agents.register(Editor)
             await host.ready(30)
             editor = host.agents.get(Editor, "e")
-            results = await editor.options(request_id=started.id, timeout=60).workflow(change)
-            assert list(map(details, results)) == [details(change)] * 6
+            await host.runs.get(started.id).send("change", CHANGE)
+            results = await editor.options(request_id=started.id, timeout=60).workflow(CHANGE)
+            assert list(map(details, results)) == [details(CHANGE)] * 6
 
     run(main())
 
