@@ -39,6 +39,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.loop_guard import fail_soon
+from quorate.core.group.read_modify_write import warn_if_changed_in_place
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
 
@@ -231,7 +232,7 @@ class Writes:
 
             def change(value: bytes | None) -> bytes:
                 present = default if value is None else codec.read_value(value, core.what(key))
-                return codec.encode_value(applied(function, present, core.what(key)))
+                return codec.encode_value(applied(function, present, value, core.what(key)))
 
             try_strong = partial(self._group.update, key, change)
             return await self._strong(key, wanted, try_strong, None, (function, default))
@@ -265,7 +266,7 @@ class Writes:
                 [codec.show_value(value, core.what(key)) for value in view.siblings],
             )
         present = default if view.value is None else codec.read_value(view.value, core.what(key))
-        value = codec.encode_value(applied(function, present, core.what(key)))
+        value = codec.encode_value(applied(function, present, view.value, core.what(key)))
         return await self.make_here(key, self._putting(key, value), wanted)
 
     # --- the strong level -------------------------------------------------------------------------
@@ -485,7 +486,7 @@ def _used_at_another_level(what: str, request_id: str, level: str) -> UsageError
     )
 
 
-def applied(function: Function, present: Any, what: str) -> Any:
+def applied(function: Function, present: Any, stored: bytes | None, what: str) -> Any:
     """Return `function(present)`. Raises `UsageError` if the result is awaitable."""
     value = function(present)
     if hasattr(value, "__await__"):
@@ -493,4 +494,6 @@ def applied(function: Function, present: Any, what: str) -> Any:
         raise UsageError(
             f"{what}: the function passed to update() must be synchronous, not a coroutine function"
         )
+    if value is None:
+        warn_if_changed_in_place(present, stored)
     return value

@@ -6,8 +6,8 @@ the same request. No such command is sent before all members support it (`comman
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Awaitable, Callable, Hashable
+from functools import lru_cache, partial
 from hashlib import blake2b
 from operator import methodcaller
 from random import Random
@@ -30,9 +30,12 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import REQUEST_KEY_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry, retry_of
+from quorate.core.usage_warnings import warn_of_reused_id
 from quorate.core.value_checks import check_text
 
 REQUEST_ID_CHARS_MAX: Final = 256
+RECENT_REQUESTS_MAX: Final = 4096
+"""How many requests a process remembers, to notice an ID that is used for another request."""
 ONCE_OVERHEAD_BYTES: Final = 24
 
 NAMESPACE: Final = "quorate.once"
@@ -103,6 +106,10 @@ def _first_value(answer: Any, request_id: str) -> Any:
     return codec.decode_value(results.raise_for(kept, f"request {request_id!r}")[0])
 
 
+def _no_call_yet(*request: Hashable) -> dict[str, object]:
+    return {}
+
+
 class IdempotentProposer:
     """Proposes commands under request IDs, on a member or a client.
 
@@ -113,6 +120,21 @@ class IdempotentProposer:
         self._transport = transport
         self._forget = forget
         self.tracker = RequestTracker(transport.scheduler)
+        self._first_call = lru_cache(RECENT_REQUESTS_MAX)(_no_call_yet)
+
+    def warn_if_reused(self, what: str, request_id: str, result: Hashable, intent: object) -> None:
+        """Warn if this process has recently got the same result for another request.
+
+        The cluster does not store the arguments, so reuse by another process goes unnoticed.
+
+        Args:
+            what: The target of the write, for the warning.
+            request_id: The caller's own ID.
+            result: Identifies the write that took effect, such as its revision.
+            intent: What a true repeat cannot change. A value can, if it has a timestamp.
+        """
+        if self._first_call(what, request_id, result).setdefault("intent", intent) != intent:
+            warn_of_reused_id(what, request_id)
 
     async def propose(
         self,

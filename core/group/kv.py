@@ -464,6 +464,8 @@ class KV:
 
         target, modify = self._target(key, ttl), partial(modified, add, 0, None, key)
         done = await change(self._group, target, modify, timeout, request_id, retry, by)
+        if request_id:
+            self._group.once.warn_if_reused("kv.increment", request_id, done.revision, by)
         return int(done.value)
 
     def _target(self, key: str, ttl: float | None) -> UpdateTarget:

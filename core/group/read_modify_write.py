@@ -29,6 +29,7 @@ from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
 from quorate.core.retry import Retry
+from quorate.core.usage_warnings import warn_once
 
 CONFLICTS_MAX = 1000
 """After this many lost compares, a deadline is no longer extended."""
@@ -158,6 +159,17 @@ async def change(
     )
 
 
+def warn_if_changed_in_place(value: object, stored: bytes | None) -> None:
+    """Warn if a function of `update` that returned None has changed `value`, read from `stored`."""
+    # Unlike `!=`, comparing the texts also works for NaN.
+    if stored and repr(value) != repr(codec.decode_value(stored)):
+        warn_once(
+            "update without a result",
+            "the function passed to update() changed its argument and returned None, so None "
+            "replaces the stored value: return the new value",
+        )
+
+
 def modified(
     fn: Callable[[Any], Any], default: Any, kind: Any, key: str, data: bytes | None
 ) -> bytes:
@@ -171,4 +183,6 @@ def modified(
         raise UsageError("update() takes a plain function, not a coroutine function")
     if kind is not None:
         typed.check(value, kind, f"the new value of key {key!r}")
+    elif value is None:
+        warn_if_changed_in_place(present, data)
     return codec.encode_value(value)

@@ -1,6 +1,7 @@
-"""Warns of `delivery="exactly_once"` in a handler that runs again.
+"""Warns of calls that take effect again because their caller runs again.
 
-The handler of a job or a consumer group has no commit and no journal, so each attempt sends anew.
+The handler of a job or a consumer group has no commit and no journal, so each attempt sends anew,
+even with `delivery="exactly_once"`. Each replay of a run's body repeats its plain calls.
 """
 
 from __future__ import annotations
@@ -14,6 +15,17 @@ from quorate.core.usage_warnings import warn_once
 
 repeated_handler: Final = ContextVar("quorate_repeated_handler", default="")
 """The queue or topic of the running handler, if an earlier attempt has failed."""
+REPLAYED: Final = "replayed"
+"""The option of an ask that a replay repeats. Only its agent knows whether it writes anything."""
+
+
+def warn_of_replay(what: str, remedy: str = 'delivery="exactly_once"') -> None:
+    """Warn that a replayed body has repeated `what`, such as "a tell of 'send'"."""
+    warn_once(
+        (REPLAYED, what),
+        f"the body of a run has repeated {what}, because it is replayed after each long wait, move "
+        f"or restart: use {remedy}",
+    )
 
 
 def warn_if_repeated(delivery: str | None, options: Mapping[str, Any]) -> None:

@@ -28,9 +28,11 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
+from quorate.core.usage_warnings import warn_of_reused_id
 from quorate.hosts.agents.activation.activation import activation_of
+from quorate.hosts.agents.runs.call_scopes import is_repeated_step, is_replaying
 from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.repeated_attempts import warn_if_repeated
+from quorate.hosts.model.repeated_attempts import repeated_handler, warn_if_repeated, warn_of_replay
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
@@ -193,8 +195,10 @@ class Queue(Generic[V]):
         return await put(change)
 
     async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[V]:
+        is_repeat = False
         if acting_instance.get():
             refuse_if_replaced()
+            is_repeat = is_replaying()
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._ref.stored(data, change)
 
@@ -202,7 +206,9 @@ class Queue(Generic[V]):
             if self._unsaid:
                 left_s = await self._declare_rules(left_s)
             if known := await self._jobs.put(left_s, self.name, id_, stored, options):
-                return await self._stored_job(known, left_s)
+                return await self._stored_job(known, data, left_s)
+            if is_repeat:  # also with a request ID, if the first job has expired
+                warn_of_replay(f"a put into queue {self.name!r}")
             return Job(self._ref, {"id": id_, "data": data, "key": options.key})
 
         if call_context.get() or change.keys() - {"timeout", "request_id"}:
@@ -213,9 +219,14 @@ class Queue(Generic[V]):
             error.request_id = id_
             raise
 
-    async def _stored_job(self, view: View, timeout: float | None) -> Job[V]:
-        """Return the job that a put found, and fetch its value if the answer did not have it."""
+    async def _stored_job(self, view: View, data: bytes, timeout: float | None) -> Job[V]:
+        """Return the job that a put of `data` found, and fetch its value if necessary."""
         if "data" in view and not is_reference(view["data"]):
+            has_input = view.get("status") != "done" and not view.get("stage")
+            # A retry may compute another value, such as a timestamp, and rely on the ID to drop it.
+            is_retry = repeated_handler.get() or is_repeated_step() or is_replaying()
+            if has_input and view["data"] != data and not is_retry:
+                warn_of_reused_id(f"queue {self.name!r}", view["id"])
             return Job(self._ref, view)
         try:
             return await self.get(view["id"], timeout=timeout)
@@ -303,6 +314,8 @@ class Queue(Generic[V]):
                     await self._jobs.put_many(left_s, self.name, chunk, options)
                 )
                 known.update((job["id"], job) for job in existing)
+                if count > len(existing) and is_replaying():
+                    warn_of_replay(f"a put into queue {self.name!r}")
                 added += count
                 unsent[0] = chunk[count:]
                 if unsent[0]:
@@ -312,7 +325,7 @@ class Queue(Generic[V]):
         try:
             await self._transport.once.again(attempt, **change)
             return [
-                await self._stored_job(known[id_], change.get("timeout"))
+                await self._stored_job(known[id_], data, change.get("timeout"))
                 if id_ in known
                 else Job(self._ref, {"id": id_, "data": data, "key": options.key})
                 for id_, data in jobs

@@ -204,9 +204,13 @@ class Publisher:
         def attempt(left_s: float) -> Awaitable[Receipt]:
             return self._once(row._replace(id=id_), request._replace(request_id=id_))
 
-        return await self._group.once.again(
+        once = self._group.once
+        receipt = await once.again(
             attempt, timeout=plane.left(request.until), request_id=id_, retry=request.retry
         )
+        if request.request_id:
+            once.warn_if_reused(f"topic {topic!r}", id_, receipt.version, row.subject)
+        return receipt
 
     async def _once(self, row: Row, request: UpdateRequest) -> Receipt:
         """Publish under a request ID, which an earlier call may have used at the other level."""

@@ -30,6 +30,7 @@ from quorate.hosts.model.lifecycle import Status
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import MIN_VERSION, NO_ARGUMENTS, Message
 from quorate.hosts.model.old_retries import OLD_RETRY, warn_of_old_retry
+from quorate.hosts.model.repeated_attempts import REPLAYED, warn_of_replay
 from quorate.hosts.model.turn import (
     COMMITTING,
     ENDED,
@@ -308,6 +309,8 @@ async def run_method(
     if request_id is not None:
         activation.state.once().keep(request_id, value, turn, arguments)
     if turn.buffer is not None or turn.marks:
+        if REPLAYED in (message.options or ()) and turn.buffer and turn.buffer.has_writes:
+            warn_of_replay(f"a call of {message.method!r}, which writes state")
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
         is_busy = has_waited or activation.mailbox.queue
         has_joined = is_busy and await activation.sharing.join(turn)

@@ -81,6 +81,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def _ask(self, args: Args) -> Awaitable[Any]:
         options = self._to.options
+        if (interceptor := self._to.calls.interceptor).is_in_run():
+            options = interceptor.mark_if_replayed(self._to)
         work = call_context.get()
         if type(work) is not BackgroundWork or (options and is_repeated(options)):
             return self._ask_once(args, options)  # `AskRetries` resends repeated asks

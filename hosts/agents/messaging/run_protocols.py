@@ -22,6 +22,7 @@ class Interceptor(Protocol):
     ChildCall: Callable[..., Any]
     tell_once: Callable[..., bool]
     note_delay: Callable[..., None]
+    mark_if_replayed: Callable[..., dict[str, Any] | None]
     ask_once: Callable[..., Any]
     is_recorded_ask: Callable[..., bool]
     ask_options: Callable[..., dict[str, Any]]

@@ -99,6 +99,18 @@ def current_scope() -> StepScope | BodyScope | None:
     return job.scope
 
 
+def is_replaying() -> bool:
+    """Return whether a body calls from a point that an earlier execution has passed."""
+    scope = current_scope()
+    return isinstance(scope, BodyScope) and scope.is_replaying
+
+
+def is_repeated_step() -> bool:
+    """Return whether the running step, or its run, has failed before."""
+    step = current_step.get()
+    return step is not None and bool(step[1].failures or step[0].journal.run.retries)
+
+
 def note_delay(error: Exception) -> None:
     """Show why a call is being repeated, as the last error of the running step."""
     if (step := current_step.get()) is not None:
@@ -316,6 +328,11 @@ class BodyScope:
         """Whether the execution has ended with no answer."""
         outcome = self._body.sequencer.outcome
         return outcome.done() and outcome.result().answer is None
+
+    @property
+    def is_replaying(self) -> bool:
+        """Whether an earlier execution got further. A dry run repeats nothing, so it never is."""
+        return self.children is not None and self._body.history.is_catching_up
 
     def _next(self, label: str) -> tuple[str, str]:
         strand = self._body.sequencer.scheduler.current

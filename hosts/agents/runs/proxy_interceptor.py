@@ -13,7 +13,7 @@ from collections.abc import Generator
 from contextvars import Context, copy_context
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import RunStarted
@@ -34,6 +34,7 @@ from quorate.hosts.agents.runs.call_scopes import (
     content_of,
     current_scope,
     current_step,
+    is_replaying,
 )
 from quorate.hosts.agents.runs.call_scopes import note_delay as note_delay
 from quorate.hosts.agents.runs.children import Child, Tell
@@ -45,6 +46,7 @@ from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.names import check_durable
+from quorate.hosts.model.repeated_attempts import REPLAYED, warn_of_replay
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import check_id
 
@@ -130,6 +132,14 @@ def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Nam
     return options if "timeout" in options else {**options, GUARANTEED: 1}
 
 
+def mark_if_replayed(to: To) -> Named | None:
+    """Return the options of a plain ask, with `REPLAYED` if a replay repeats it."""
+    # The host of a client may be of an earlier release, which refuses unknown options.
+    if is_replaying() and not _is_foreign(cast(Scope, current_scope()), to):
+        return {**(to.options or {}), REPLAYED: 1}
+    return to.options
+
+
 def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> RecordedAsk | None:
     """Send a body's `proxy.ask` once, if it is `exactly_once` or starts a run.
 
@@ -158,6 +168,8 @@ def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
     is_in_body = current_run.get() is not None
     is_once = _is_exactly_once(to.options) or (durable and is_in_body)
     if not is_once or current_turn.get() is not None:
+        if _needs_position_id(to.options) and is_replaying():
+            warn_of_replay(f"a tell of {to.method!r}")
         return False
     tell = partial(copy_context().run, partial(_tell_once, to, args, kwargs))
     step = current_step.get()

@@ -205,7 +205,7 @@ class AgentState(PublicApi, TypedKeys):
         level = "linearizable" if strong_only else read_level({}, requested.level, key, crdt=False)
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
-        data = codec.encode_value(applied(fn, decoded(view, default, what), what))
+        data = codec.encode_value(applied(fn, decoded(view, default, what), view.value, what))
         if strong_only:
             self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put_any_size(full, data, requested)

@@ -344,6 +344,11 @@ class History:
             if row.number > self.position and (row.ended or kind_of(name) != "timer")
         }
 
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether an earlier execution has recorded something after the body's present point."""
+        return any(row.number > self.position for row in self.unasked.values())
+
     def has_passed(self, *, had_call: bool) -> bool:
         """Whether code without a call of `patched` may have gone past the body's present point.
 

@@ -1,0 +1,242 @@
+"""Writes that a replay repeats, a reused ID drops or an update erases are reported. No others."""
+
+import asyncio
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster, run
+from quorate.core import usage_warnings
+from quorate.core.group import idempotency
+from quorate.hosts.agents.runs.replay.history import History
+from quorate.hosts.queues import queue
+from tests.hosts.agents.runs.hosts import pause
+
+UNLOADED_S = 120
+"""A wait that is long enough for a run to be unloaded, and so to be replayed."""
+
+
+@pytest.fixture(autouse=True)
+def no_earlier_warnings(monkeypatch):
+    monkeypatch.setattr(usage_warnings, "warned", {})
+
+
+def on_hosts(scenario, count=1):
+    async def main():
+        async with VirtualCluster.local(count) as cluster:
+            return await scenario(*cluster.hosts.values())
+
+    return run(main())
+
+
+class Account(quorate.Agent):
+    async def credit(self):
+        await self.state.put("credits", await self.credits() + 1)
+
+    async def credits(self):
+        return await self.state.get("credits", default=0)
+
+
+def account(agents, **options):
+    return agents.get(Account, "account").options(**options)
+
+
+async def tell(agents, **options):
+    account(agents, **options).tell.credit()
+
+
+PLAIN_CALLS = {
+    "ask": lambda agents: account(agents).credit(),
+    "retried ask": lambda agents: account(agents, retry=3).credit(),
+    "tell": tell,
+    "put": lambda agents: agents.queue("mail").put(1),
+    "put that has expired": lambda agents: agents.queue("brief", ttl=1).put(
+        1, request_id="j", expires=1
+    ),
+    "put_many": lambda agents: agents.queue("mail").put_many([1]),
+    "publish": lambda agents: agents.topic("news").publish("paid", 1),
+}
+SAFE_CALLS = {
+    "read": lambda agents: account(agents).credits(),
+    "ask once": lambda agents: account(agents, delivery="exactly_once").credit(),
+    "ask with ID": lambda agents: account(agents, request_id="a").credit(),
+    "tell once": lambda agents: tell(agents, delivery="exactly_once"),
+    "tell with ID": lambda agents: tell(agents, request_id="t"),
+    "put once": lambda agents: agents.queue("mail").put(1, delivery="exactly_once"),
+    "put with ID": lambda agents: agents.queue("mail").put(1, request_id="j"),
+    "put_many with ID": lambda agents: agents.queue("mail").put_many([1], request_id="m"),
+    "publish with ID": lambda agents: agents.topic("news").publish("paid", 1, request_id="p"),
+}
+
+
+class Order(quorate.Agent):
+    @quorate.durable
+    async def call_then_wait(self, name, wait_s):
+        await (PLAIN_CALLS | SAFE_CALLS)[name](self.agents)
+        await quorate.sleep(wait_s)
+
+    @quorate.durable
+    async def call_safely(self):
+        for call in SAFE_CALLS.values():
+            await call(self.agents)
+        for name in PLAIN_CALLS:
+            await quorate.step(name, self._call_in_step, name)
+        await quorate.sleep(UNLOADED_S)
+        for call in PLAIN_CALLS.values():  # nothing replays the body after this point
+            await call(self.agents)
+
+    async def _call_in_step(self, name):
+        await PLAIN_CALLS[name](self.agents)
+
+
+def run_order(call):
+    """Run a method of `Order` on one host, with its account on another."""
+
+    async def scenario(a, b):
+        await b.agents.start(Account, "account", hints={"host": "b"})
+        a.agents.register(Account)
+        order = await a.agents.start(Order, "order", hints={"host": "a"})
+        await (await a.runs.start(call(order)))
+        await pause(1)
+        jobs = [(await a.queue(name).describe())["put_total"] for name in ("mail", "brief")]
+        messages = (await a.topic("news").info())["messages"]
+        return await account(a.agents).credits() + sum(jobs) + messages
+
+    return on_hosts(scenario, 2)
+
+
+@pytest.mark.parametrize("name", PLAIN_CALLS)
+def test_a_plain_call_is_reported_when_a_replay_repeats_it(usage_log, name):
+    assert run_order(lambda order: order.call_then_wait(name, 1)) == 1
+    assert not usage_log()
+    assert run_order(lambda order: order.call_then_wait(name, UNLOADED_S)) == 2
+    [warning] = usage_log()
+    assert "the body of a run has repeated" in warning
+    assert ("a step" if name == "publish" else "exactly_once") in warning
+
+
+def test_a_repeat_goes_unnoticed_if_the_journal_is_not_consulted(monkeypatch, usage_log):
+    monkeypatch.setattr(History, "is_catching_up", False)
+    assert run_order(lambda order: order.call_then_wait("ask", UNLOADED_S)) == 2
+    assert not usage_log()
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_calls_that_a_replay_does_not_repeat_are_not_reported(monkeypatch, usage_log, has_bug):
+    if has_bug:
+        monkeypatch.setattr(History, "is_catching_up", True)
+    run_order(lambda order: order.call_safely())
+    assert bool(usage_log()) == has_bug
+
+
+WRITES = {
+    "increment": lambda host, n, id_: host.kv.increment("revenue", -n, request_id=id_),
+    "job": lambda host, n, id_: host.queue("mail").put(n, request_id=id_),
+    "jobs": lambda host, n, id_: host.queue("mail").put_many([0, n], request_id=id_),
+    "subject": lambda host, n, id_: host.topic("orders").publish(f"s{n}", 0, request_id=id_),
+    "strong message": lambda host, n, id_: host.topic("orders").publish(
+        f"s{n}", 0, request_id=id_, consistency="strong"
+    ),
+}
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+@pytest.mark.parametrize("name", WRITES)
+def test_a_request_id_is_reported_if_it_drops_another_write(monkeypatch, usage_log, name, has_bug):
+    if has_bug:
+        monkeypatch.setattr(idempotency, "RECENT_REQUESTS_MAX", 0)
+        monkeypatch.setattr(queue, "warn_of_reused_id", lambda *_: None)
+
+    async def scenario(host):
+        for number, request_id in [(1, "order-7"), (1, "order-7"), (2, "order-8"), (3, None)]:
+            await WRITES[name](host, number, request_id)
+        assert not usage_log()
+        await WRITES[name](host, 2, "order-7")
+        await WRITES[name](host, 1, "order-8")
+
+    on_hosts(scenario)
+    assert ["'order-7" in warning for warning in usage_log()] == ([] if has_bug else [True])
+
+
+def test_a_request_id_that_drops_nothing_is_not_reported(usage_log):
+    async def scenario(host):
+        for number in (1, 2):
+            await host.kv.increment(f"key/{number}", number, request_id="order-7")
+            await host.kv.namespace(f"n{number}").increment("key", number, request_id="order-7")
+            await host.topic(f"t{number}").publish("paid", number, request_id="order-7")
+            await host.topic("same").publish("paid", {"at": number}, request_id="order-7")
+        mail = host.queue("mail", ttl=5)
+        await mail.put(1, request_id="order-7")
+        await (await anext(mail.take())).done("sent")
+        assert (await mail.put(1, request_id="order-7")).value == "sent"
+        await pause(10)
+        assert (await mail.put(2, request_id="order-7")).value == 2
+
+    on_hosts(scenario)
+    assert not usage_log()
+
+
+class Mailer(quorate.Agent):
+    attempts = 0
+
+    async def attempt(self, host):
+        self.attempts += 1
+        await host.queue("mail").put({"at": self.attempts}, request_id="welcome")
+        if self.attempts < 3:
+            raise ConnectionError
+
+    @quorate.durable
+    async def welcome(self):
+        await quorate.step("put", lambda: self.attempt(quorate.host_of(self)), retry=2)
+
+
+def test_a_retry_may_put_another_value_under_the_same_id(usage_log):
+    async def scenario(host):
+        welcome = await host.runs.start(host.agents.get(Mailer, "mailer").welcome())
+        with pytest.raises(ConnectionError):
+            await welcome
+        await welcome.retry()
+        await welcome
+        await host.queue("mail").purge()
+
+        mailer = Mailer.__new__(Mailer)
+        worker = asyncio.create_task(host.queue("users").work(lambda _: mailer.attempt(host)))
+        await (await host.queue("users").put("ann"))
+        worker.cancel()
+
+    on_hosts(scenario)
+    assert not usage_log()
+
+
+async def update_list(values, function):
+    await values.put("items", [float("nan")])
+    await values.update("items", function)
+    return await values.get("items")
+
+
+class Cart(quorate.Agent):
+    async def update(self, name):
+        return await update_list(self.state, FUNCTIONS[name])
+
+
+FUNCTIONS = {"append": lambda items: items.append("milk"), "clear": lambda items: None}
+UPDATES = {
+    "kv": lambda host, name: update_list(host.kv, FUNCTIONS[name]),
+    "store": lambda host, name: update_list(host.store("s"), FUNCTIONS[name]),
+    "strong store": lambda host, name: update_list(
+        host.store("s", consistency="strong"), FUNCTIONS[name]
+    ),
+    "state": lambda host, name: host.agents.get(Cart, "cart").update(name),
+}
+
+
+@pytest.mark.parametrize("place", UPDATES)
+def test_an_update_that_forgets_its_result_is_reported(usage_log, place):
+    async def scenario(host):
+        assert await UPDATES[place](host, "clear") is None
+        assert not usage_log()
+        assert await UPDATES[place](host, "append") is None
+
+    on_hosts(scenario)
+    [warning] = usage_log()
+    assert "return the new value" in warning
