@@ -158,7 +158,7 @@ class AgentHooks:
         """Called in a turn before an idle agent is unloaded from memory."""
 
     async def on_stop(self, reason: str) -> None:
-        """Called after the agent has died, for at most 5 seconds. Its writes are discarded.
+        """Called after the agent has died, for at most 5 seconds. It cannot write its state.
 
         Args:
             reason: Why the agent was stopped.
