@@ -32,9 +32,10 @@ async def finish_taken(queue: Queue[Any], id_: str, token: int) -> None:
 
 def was_delivered_before(job: Job[Any]) -> bool:
     """Return whether an earlier worker failed or declined a job, or died while it had the job."""
-    return bool(job.errors) or job._has_lost_worker
+    return bool(job.errors) or "deaths" in job._view
 
 
 def fresh_for_s(job: Job[Any]) -> float:
     """Return how much longer a first delivery is surely held, or else 0. Call it on the loop."""
-    return 0.0 if was_delivered_before(job) else job._held_until - get_running_loop().time()
+    held_until = job._view.get("held_until", 0.0)
+    return 0.0 if was_delivered_before(job) else held_until - get_running_loop().time()

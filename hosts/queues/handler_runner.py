@@ -350,7 +350,7 @@ class Worker:
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
         if job.errors:
             repeated_handler.set(f"queue {self._ref.name!r}")
-        if job._is_old_retry:  # pyright: ignore[reportPrivateUsage]
+        if "is_old_retry" in job._view:  # pyright: ignore[reportPrivateUsage]
             old_retry.set(f"a job of queue {self._ref.name!r}")
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
         begin_background(self._ref.transport.rng, timeout_s)

@@ -97,10 +97,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         self._ref = home
         self._data: bytes = shown["data"]
         self._taken = False
-        self._has_lost_worker = "deaths" in shown
-        self._is_old_retry = "is_old_retry" in shown
-        self._held_until: float = shown.get("held_until", 0.0)
-        self._was_read = "status" in shown
+        self._view = shown
         self.id: str = shown["id"]
         self.status: str = shown.get("status", "waiting")
         self.stage: int = shown.get("stage", 0)
@@ -267,7 +264,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
 
 def existed_before_put(job: Job[Any]) -> bool:
     """Return whether the put that returned a job found it stored, instead of adding it."""
-    return job._was_read  # pyright: ignore[reportPrivateUsage]
+    return "status" in job._view  # pyright: ignore[reportPrivateUsage]
 
 
 def unloaded_value(job: Job[Any]) -> str:
