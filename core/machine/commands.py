@@ -51,6 +51,7 @@ FILLING_PUT_VERSION: Final = 11
 HASH_COMPARE_VERSION: Final = 11
 FOLLOWS_VERSION: Final = 11
 CLASS_REQUIREMENT_VERSION: Final = 11
+STAGE_NAMES_VERSION: Final = 11
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

@@ -108,10 +108,10 @@ class RemoteJobs:
             self._link.check()
             raise OutcomeUnknown(f"{name}: {error}") from error
 
-    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
+    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> int:
         """See `Jobs.set_rules`. A host of an earlier release cannot store `Retry.on`."""
         try:
-            await self._change("jobs.set_rules", left_s, queue, rules)
+            return await self._change("jobs.set_rules", left_s, queue, rules) or 0
         except Unsupported:
             known = {key: one for key, one in rules.items() if key not in ("on", "stages_on")}
             if known.get("key_limit"):
@@ -126,6 +126,7 @@ class RemoteJobs:
                     "the same retry= to every worker",
                     queue,
                 )
+            return 0
 
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
@@ -188,8 +189,12 @@ class RemoteJobs:
         """See `Jobs.exchange`."""
         if not self._is_old():
             try:
-                sent = (queue, list(reports), take and tuple(take))
-                jobs = await self._change("jobs.exchange", left_s, *sent)
+                sent, jobs = (left_s, queue, list(reports)), None
+                if take and take.stage_names:
+                    with suppress(Unsupported):  # on an earlier release, the position decides
+                        jobs = await self._change("jobs.exchange_named", *sent, tuple(take))
+                if jobs is None:
+                    jobs = await self._change("jobs.exchange", *sent, take and take[:-1])
                 return [one for job in jobs if (one := await self._whole(left_s, queue, job))]
             except Unsupported:
                 self._old = self._link.connection

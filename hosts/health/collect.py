@@ -84,6 +84,8 @@ class HealthCollector:
                 )
             # Without a leader the state may be stale, and an absent host may have the workers.
             if own["ready"] and found.leader and not (found.absent or found.older):
+                group = self._runtime.group
+                found.missing_stages = group.machine.jobs.missing_stages(group.time.now_ms())
                 found.unserved = await self.queues.unserved(timeout_s * WORKERS_RATIO)
         return found
 

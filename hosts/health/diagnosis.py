@@ -35,6 +35,8 @@ class Findings:
     """Whether there are hosts that run agents, and all of them are drained."""
     stalled: dict[str, Any] | None = None
     """See `BlockedWork.find`."""
+    missing_stages: Sequence[tuple[str, str | int]] = ()
+    """See `JobReads.missing_stages`."""
     unserved: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
     """See `QueueActivity.unserved`."""
     tried: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
@@ -296,6 +298,10 @@ def evaluate(found: Findings) -> dict[str, Any]:
             problems.append(DetectedProblem("paused", [], what, remedy))
         else:
             problems += _of_queues(found.unserved)
+            for queue, stage in found.missing_stages[:QUEUES_SHOWN]:
+                what = f"jobs of pipeline {queue!r} wait for the removed or moved stage {stage!r}"
+                remedy = "Run a worker with the earlier stages until they are done, or cancel them."
+                problems.append(DetectedProblem("queue_unserved", [], what, remedy))
     problems.sort(key=lambda one: KINDS.index(one.kind))
     as_json = [one.to_json() for one in problems]
     hosts: list[dict[str, Any]] = []

@@ -141,8 +141,10 @@ class JobFetcher:
 
     async def _run(self) -> None:
         try:
-            if self._terms.process and not self._unsent and self._jobs_to_ask() > 1:
+            quiet_max = 0 if self._terms.stage_names else 1
+            if self._terms.process and not self._unsent and self._jobs_to_ask() > quiet_max:
                 # Join the waiting list now, or one process would take all of a queue's first batch.
+                # The take also records that a pipeline's stage is worked, before it has any job.
                 await self._workers.spawn(self._exchange([], job_commands.FIRST))
             while self._unsent or self._idle_slots() or self._is_listed:
                 if self._unsent:

@@ -112,6 +112,8 @@ class Limits(NamedTuple):
     timeout_s: float | None
     grace_s: float | None
     capacity: Capacity | None = None
+    stage_names: str = ""
+    """See `Take.stage_names`."""
 
 
 class ReportingStage(Stage):
@@ -182,7 +184,8 @@ class Worker:
     async def _serve(self, number: int, stage: Stage) -> None:
         me, workers, queue = asyncio.current_task(), self._workers, self._ref.name
         assert me is not None
-        terms = workers.terms(number, self._limits.ttl_s)
+        listed = self._limits.stage_names
+        terms = workers.terms(number, self._limits.ttl_s)._replace(stage_names=listed)
         if self._limits.ttl_s <= OFFER_TTL_MAX_S:
             terms = terms.with_offers(0)
         alone_s = max(ALONE_S, self._limits.timeout_s or 0)

@@ -188,13 +188,14 @@ class Jobs:
 
     # --- putting ----------------------------------------------------------------------------------
 
-    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
-        """Update the given options of the queue."""
+    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> int:
+        """Update the given options of the queue, and return its `most_stages`."""
         old = self._group.machine.jobs.rules(checks.name(queue))
         if old.updated(checks.rules(rules)) != old:
             if rules.get("key_limit"):
                 left_s = await self._require_commands(left_s, "key_limit=")
             await self._write(left_s, lambda writes, s: writes.set_rules(s, queue, rules))
+        return self._group.machine.jobs.most_stages(queue)
 
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
@@ -321,7 +322,11 @@ class Jobs:
             entry = stored.get(queue, id_)
             if entry and (row := entry[0]).status == "running" and row.taker == taker:
                 job = self._view(queue, id_, *entry)
-                rules = rules or stored.rules(queue).of_stage(row.stage)
+                if (rules := rules or stored.rules(queue)).stages:
+                    rules = rules.of_stage(row.stage)
+                    # Workers of every release derive the idempotency key from this number. Unlike
+                    # the position, it stays the same when a deploy moves the stage.
+                    job["stage"] = len(row.accepted)
                 job["on"], job["tries"] = rules.on, rules.tries
                 yield row, job
 
@@ -356,7 +361,7 @@ class Jobs:
             return []
         jobs, missed, now_ms = list[View](), list[Report](), self._group.time.now_ms()
         for row, job in self._taken(queue, ids, take.taker):
-            has_expired = 0 < row.expires_ms <= now_ms and not row.stage and not row.failures
+            has_expired = 0 < row.expires_ms <= now_ms and not row.accepted and not row.failures
             if has_expired or self._group.is_paused:  # a joining host learns of a pause late
                 missed.append((job["id"], row.token, "release", None))
             else:

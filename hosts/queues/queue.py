@@ -24,6 +24,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
+from quorate.core.machine.jobs.stage_names import list_stages
 from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
 from quorate.core.retry import Retry, retry_of
@@ -69,6 +70,10 @@ def _tries(retry: Retry | None) -> list[float] | None:
 
 def _on(retry: Retry | None) -> str:
     return "" if retry is None else retry_fields(retry)[3]
+
+
+def _no_stage(value: object) -> None:
+    raise AssertionError("a take past the last stage has received a job")
 
 
 class Queue(Generic[V]):
@@ -133,12 +138,13 @@ class Queue(Generic[V]):
             rules["stages_on"] = stages_on if any(stages_on) else None
         self._rules = checks.rules({key: rule for key, rule in rules.items() if rule is not None})
         self._unsaid = self._rules
+        self._most_stages = 0
 
     async def _declare_rules(self, left_s: float) -> float:
         """Send this handle's options to the cluster once, and return the seconds that remain."""
         until = self._transport.clock.monotonic() + left_s
         if self._unsaid:
-            await self._jobs.set_rules(left_s, self.name, self._unsaid)
+            self._most_stages = await self._jobs.set_rules(left_s, self.name, self._unsaid)
             self._unsaid = {}
         return max(0.0, until - self._transport.clock.monotonic())
 
@@ -439,6 +445,11 @@ class Queue(Generic[V]):
 
     async def _work(self, slots: Sequence[tuple[int, Stage]], limits: Limits) -> None:
         await self._declare()
+        if stages := self._stages:
+            limits = limits._replace(stage_names=list_stages(stages, dict(slots)))
+            removed = range(len(stages), self._most_stages)
+            # A take past the last stage gets no job, but moves those there to their stages.
+            slots = [*slots, *((at, Stage(_no_stage)) for at in removed)]
         with self._jobs.workers.declaring(self.name, self._rules):
             await self._jobs.workers.run(
                 lambda: Worker(self._ref, slots, limits), self.name, [at for at, _ in slots]

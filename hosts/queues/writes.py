@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.core.machine import results
-from quorate.core.machine.commands import OFFERS_VERSION, Command, with_uploads
+from quorate.core.machine.commands import OFFERS_VERSION, STAGE_NAMES_VERSION, Command, with_uploads
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Options, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
@@ -95,6 +95,8 @@ class Writes:
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> tuple[Sequence[int], Sequence[str]]:
         """Return the positions of the reports that came too late, and the IDs of the jobs taken."""
+        if take and take.stage_names and not self._group.versions.may_use(STAGE_NAMES_VERSION):
+            take = take._replace(stage_names="")
         stands = take and take.accepts_offers and self._group.versions.may_use(OFFERS_VERSION)
         host = self.host if stands else ""
         command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take, host)

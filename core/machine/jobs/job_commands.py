@@ -13,6 +13,7 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.argument_checks import integer, octets, text
 from quorate.core.machine.jobs.job_rows import PRIORITIES, RESULTS, STATUSES
+from quorate.core.machine.jobs.stage_names import LIST_BYTES_MAX, PREFIX
 from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
 from quorate.core.value_checks import fits
 
@@ -80,6 +81,8 @@ class Take(NamedTuple):
     """Without `id`: the token of the last offer that the waiter has received, or 0."""
     declared: dict[str, Any] | None = None
     """The options of the taker's handles, as in `put`."""
+    stage_names: str = ""
+    """The list of a pipeline's worker: see `stage_names.py`. It needs `STAGE_NAMES_VERSION`."""
 
     @property
     def accepts_offers(self) -> bool:
@@ -130,7 +133,8 @@ def exchange(
     With `host`, which needs `OFFERS_VERSION`, the take stands: the next put offers its jobs to the
     waiter, and that host delivers them.
     """
-    command = (ops.JOBS_EXCHANGE, queue, now_ms, reports, None if take is None else tuple(take))
+    fields = take and (take[:] if take.stage_names else take[:-1])
+    command = (ops.JOBS_EXCHANGE, queue, now_ms, reports, fields)
     return (*command, host) if host else command
 
 
@@ -301,6 +305,11 @@ def _exchange(command: Sequence[Any]) -> None:
 
 
 def _take(take: Any) -> None:
+    if len(take) == len(Take._fields):
+        *take, listed = take
+        text("list of stages", listed, LIST_BYTES_MAX)
+        if not listed.startswith(PREFIX):
+            raise UsageError(f"{listed!r:.60} is not a list of stages")
     stage, count, ttl_ms, taker, process, waiter, confirm, mode, id_, revision, declared = take
     if declared is not None:
         check_rules(declared)

@@ -10,6 +10,7 @@ from quorate.core.machine.jobs.index import HEAD_READ_ROWS
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules, unset_options
 from quorate.core.machine.jobs.queue import ResultBatch, Waiter
+from quorate.core.machine.jobs.stage_names import names_of
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 
@@ -60,6 +61,15 @@ class JobReads:
 
     def rules(self, queue: str) -> QueueRules:
         return self._table.queue(queue).rules
+
+    def most_stages(self, queue: str) -> int:
+        """Return the length of the longest list that a worker of a pipeline has sent, or 0."""
+        return max(map(len, map(names_of, self._table.queue(queue).named)), default=0)
+
+    def missing_stages(self, now_ms: int) -> list[tuple[str, str | int]]:
+        """Return (queue, stage) for the stages that jobs wait for and that their takers lack."""
+        since_ms = now_ms - 1500 * job_rows.MISPLACED_MAX_S  # such a job has come up since then
+        return [stage for stage, at_ms in self._table.missing_stages.items() if at_ms > since_ms]
 
     def last_results(self, queue: str) -> Iterable[ResultBatch]:
         """See `Queue.last_results`."""

@@ -42,6 +42,8 @@ DECLINES_MAX: Final = 100
 """A job that workers could not read this often (for about 12 minutes) is dead-lettered."""
 DECLINED_FIRST_S: Final = 0.1
 DECLINED_MAX_S: Final = 10.0
+MISPLACED_MAX_S: Final = 30.0
+"""The longest backoff of a job whose takers do not have its stage at its position."""
 
 
 class QueueRules(NamedTuple):
@@ -126,13 +128,15 @@ class JobRow(NamedTuple):
     """Jobs with the same key share a concurrency limit, and the keys of a queue take turns."""
     expires_ms: int = 0
     """The time by which the first attempt must start, or 0."""
+    stage_names: Sequence[str] = ()
+    """The list in which `stage` counts, then the finished stages it lacks. See `stage_names.py`."""
     revision: int = 0
     """The revision of the last change, except for setting `is_shared`."""
 
     @property
     def deadline_ms(self) -> int:
         """`expires_ms` while the job is waiting for its first attempt, and otherwise 0."""
-        is_new = self.status == "waiting" and not self.stage and not self.failures
+        is_new = self.status == "waiting" and not self.accepted and not self.failures
         return self.expires_ms if is_new else 0
 
     def at(self, revision: int) -> JobRow:
@@ -152,12 +156,12 @@ class JobRow(NamedTuple):
         # Every host does this for every job, and `_replace` takes four times as long.
         (
             priority, at_us, carried, _, due_ms, stage, failures, errors, _, _, _, accepted,
-            retried, since_ms, _, _, _, _, deaths, declines, key, expires_ms, _,
+            retried, since_ms, _, _, _, _, deaths, declines, key, expires_ms, names, _,
         ) = self  # fmt: skip
         return make_row((
             priority, at_us, carried, "running", due_ms, stage, failures, errors, token, taker,
             ttl_ms, accepted, retried, since_ms, now_ms, process, False, is_unconfirmed, deaths,
-            declines, key, expires_ms, revision,
+            declines, key, expires_ms, names, revision,
         ))  # fmt: skip
 
     def accepts(self, token: int, verb: str) -> bool:
@@ -231,6 +235,13 @@ class JobRow(NamedTuple):
         if row.declines >= DECLINES_MAX:
             return row._replace(status="failed")
         return row._backed_off(row.declines, DECLINED_FIRST_S, DECLINED_MAX_S, now_ms)
+
+    def misplaced(self, now_ms: int) -> JobRow:
+        """Return the job as waiting for another taker, which is not an attempt."""
+        row = self._replace(declines=min(self.declines + 1, DECLINES_MAX // 2))
+        if not self.declines:  # a backlog that moves once keeps its order
+            return row
+        return row._backed_off(self.declines, DECLINED_FIRST_S, MISPLACED_MAX_S, now_ms)
 
     def finished(self, rules: QueueRules, now_ms: int) -> JobRow:
         """Return the job as done, or as ready for its next stage."""
@@ -308,15 +319,15 @@ def encode(row: JobRow, value: bytes | None) -> bytes:
     (
         priority, at_us, carried, status, due_ms, stage, failures, errors, token, taker, ttl_ms,
         accepted, retried, since_ms, renewed_ms, process, is_shared, is_unconfirmed, deaths,
-        declines, key, expires_ms, revision,
+        declines, key, expires_ms, names, revision,
     ) = row  # fmt: skip
     flags, extras = is_shared * _SHARED + is_unconfirmed * _UNCONFIRMED, b""
     if value is None:
         flags, value = flags + _APART, b""
     if accepted and len(accepted) == 1 and accepted[0] == token:
         flags, accepted = flags + _ACCEPTED, ()
-    if errors or accepted or retried or key or carried is not None:
-        extras = codec.dumps([errors, accepted, retried, key, carried])
+    if errors or accepted or retried or key or names or carried is not None:
+        extras = codec.dumps([errors, accepted, retried, key, carried, *names])
     header = _pack(
         flags, len(extras), priority, _STATUS_CODES[status], stage, at_us, due_ms, token, taker,
         ttl_ms, since_ms, renewed_ms, process, expires_ms, revision, failures, deaths, declines,
@@ -329,16 +340,16 @@ def decode(record: bytes) -> JobRow:
         flags, extras_bytes, priority, status, stage, at_us, due_ms, token, taker, ttl_ms, since_ms,
         renewed_ms, process, expires_ms, revision, failures, deaths, declines,
     ) = _unpack_from(record)  # fmt: skip
-    errors, accepted, retried, key, carried = (
-        codec.loads(record[_HEADER_BYTES : _HEADER_BYTES + extras_bytes])
-        if extras_bytes
-        else ((), (), "", "", None)
-    )
+    if extras_bytes:
+        extras = codec.loads(record[_HEADER_BYTES : _HEADER_BYTES + extras_bytes])
+        errors, accepted, retried, key, carried, *names = extras
+    else:
+        errors, accepted, retried, key, carried, names = (), (), "", "", None, ()
     fields: tuple[Any, ...] = (
         priority, at_us, carried, STATUSES[int(status)], due_ms, stage, failures, errors or (),
         token, taker, ttl_ms, [token] if flags & _ACCEPTED else accepted or (), retried, since_ms,
         renewed_ms, process, flags & _SHARED != 0, flags & _UNCONFIRMED != 0, deaths, declines, key,
-        expires_ms, revision,
+        expires_ms, names or (), revision,
     )  # fmt: skip
     return make_row(fields)
 

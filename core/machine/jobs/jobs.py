@@ -42,12 +42,14 @@ from quorate.core.machine.jobs.job_rows import (
     RECORD,
     RESULTS,
     JobRow,
+    QueueRules,
     decode,
     inline_value,
     make_row,
     unset_options,
 )
 from quorate.core.machine.jobs.queue import Queue, ResultBatch, Waiter
+from quorate.core.machine.jobs.stage_names import LISTS_MAX, names_of, placed
 from quorate.core.machine.jobs.table import JobTable, StoredJob, refundable_prefix
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace
@@ -62,6 +64,9 @@ UNCOUNTED_RESULT_BYTES_MAX: Final = 2048
 """A result with more bytes of IDs counts towards the limit of its session."""
 OFFER_TRIES_MIN: Final = 3
 """A crash before an offer is confirmed counts only with the next, which must not be the last."""
+MOVES_UNREPORTED_MAX: Final = 6
+"""Health reports a job that old and new workers have passed to each other more often."""
+MISSING_STAGES_MAX: Final = 100
 _NORMAL: Final = Options().priority
 _NO_RESULT: Final = codec.encode_value(None)
 _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
@@ -163,7 +168,9 @@ class JobApplier:
                 if not due_ms and (expires_ms or not queue.has_room(id_.encode(), row)):
                     idle.close()
             if not row.due_ms and (worker := next(idle, None)):
-                (_, _, _, taker, ttl_ms, process, _), offered = worker
+                (_, _, _, taker, ttl_ms, process, _, listed), offered = worker
+                if listed:
+                    row = row._replace(stage_names=[listed])
                 row = row.taken(revision, taker, ttl_ms, now_ms, process, True, revision)
                 offered.append(id_)
             table.write(queue, id_, None, row, value)
@@ -231,7 +238,10 @@ class JobApplier:
         for position, (id_, token, verb, payload) in enumerate(reports):
             job = table.find(queue, id_)
             if job is not None and (row := job[0]).accepts(token, verb):
-                stage_rules = rules.of_stage(row.stage) if rules.stages else rules
+                stage_rules = rules
+                if rules.stages:  # another program's shorter list must not end the job
+                    stages = max(rules.stages, names_of(*row.stage_names), key=len)
+                    stage_rules = rules.of_stage(row.stage)._replace(stages=stages)
                 new = row.reported(verb, payload, stage_rules, now_ms).at(revision)
                 if new.status in ("waiting", "failed"):  # the taker had the job: refund nothing
                     new = new._replace(taker=0)
@@ -247,8 +257,13 @@ class JobApplier:
         table = self._table
         if host and take.taker not in table.barred:  # a late copy does not know the newer offers
             self._end_offer(queue, take, now_ms)
-        if take.declared and take.count:
+        if take.declared and take.count:  # the worker of a pipeline always declares its length
             self._restore(queue, take.declared)
+            if take.stage_names and take.stage_names not in queue.named:
+                named = {*queue.named}
+                if len(named) >= LISTS_MAX:
+                    named &= {*QueueRules._fields}
+                table.set_rules(queue, queue.rules, [*named, take.stage_names])
         job = table.find(queue, take.id) if take.id else None
         if take.mode == REPEATED:
             # The first copy may still arrive, and would take jobs that nobody receives.
@@ -279,7 +294,7 @@ class JobApplier:
             else:
                 missed += 1
         if take.waiter:
-            terms = take.taker, take.ttl_ms, take.process
+            terms = take.taker, take.ttl_ms, take.process, (), take.stage_names
             waiter = Waiter(take.count - len(taken), self._fx.revision, host, *terms)
             stage.wait(take.waiter, waiter, is_overdue=take.mode == OVERDUE)
         return taken
@@ -311,12 +326,38 @@ class JobApplier:
         if row.expires_ms and 0 < row.deadline_ms <= now_ms:
             self._table.write(queue, id_, job, row.missed(queue.rules, now_ms).at(revision))
             return False
-        _, _, ttl_ms, taker, process, _, confirm, _, _, _, _ = take
+        _, _, ttl_ms, taker, process, _, confirm, _, _, _, _, listed = take
+        if (listed or row.stage_names) and not (row := self._place(queue, id_, job, take, now_ms)):
+            return False
         is_unconfirmed = confirm == CONFIRM_ALL or (confirm == CONFIRM_SUSPECTS and row.deaths > 0)
         token = row.token if row.status == "running" else revision
         new = row.taken(token, taker, ttl_ms, now_ms, process, is_unconfirmed, revision)
         self._table.write(queue, id_, job, new)
         return True
+
+    def _place(
+        self, queue: Queue, id_: str, job: StoredJob, take: Take, now_ms: int
+    ) -> JobRow | None:
+        """Return a pipeline's job if the taker has its stage there. Otherwise move or delay it."""
+        row = job[0]
+        if not take.stage_names:  # an earlier release or HTTP, for which the position decides
+            return row._replace(stage_names=())
+        missing = self._table.missing_stages
+        awaited = queue.name, dict(enumerate(names_of(*row.stage_names))).get(row.stage, row.stage)
+        new = placed(row, take.stage_names, queue.named)
+        if new and new.status == "done":
+            new = row.finished(queue.rules._replace(stages=()), now_ms)
+        elif new and new.stage == take.stage:
+            missing.pop(awaited, None)
+            return new
+        else:
+            if not new or row.declines >= MOVES_UNREPORTED_MAX:
+                if len(missing) > MISSING_STAGES_MAX:
+                    missing.clear()
+                missing[awaited] = now_ms
+            new = (new or row).misplaced(now_ms)
+        self._table.write(queue, id_, job, new.at(self._fx.revision))
+        return None
 
     def _recover(self, queue: Queue, taker: int, now_ms: int) -> list[str]:
         """Renew and return the jobs that a taker never received, and refund those that expired."""

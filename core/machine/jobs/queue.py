@@ -66,6 +66,8 @@ class Waiter(NamedTuple):
     process: int = 0
     offered: Sequence[str] = ()
     """The jobs that a put has handed to it. It gets no more until its next take."""
+    stage_names: str = ""
+    """As in its take. It is stored only if it is set."""
 
     @property
     def unfilled(self) -> int:
@@ -136,7 +138,8 @@ class Stage:
 
     def saved(self) -> list[Any]:
         waiters = [
-            [id_, *(waiter if waiter.host else waiter[:2])] for id_, waiter in self.waiters.items()
+            [id_, *waiter[: (8 if waiter.stage_names else 7) if waiter.host else 2]]
+            for id_, waiter in self.waiters.items()
         ]
         return [self.available, self.picks, self.turn, [ring.count for ring in self.rings], waiters]
 
@@ -214,7 +217,7 @@ class Queue:
         self.prefix = f"{name}*".encode()
         self.rules = rules
         self.named: Sequence[str] = ()
-        """The options that have been set. The others have their default values."""
+        """The options that have been set, and the lists of `stage_names.py` that workers sent."""
         depth, failed, puts, failures, rows, last_us, used_ms, drop_ms, aged, stages = saved
         self.depth: int = depth
         """The number of waiting and running jobs."""

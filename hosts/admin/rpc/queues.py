@@ -36,8 +36,8 @@ def _check_declared(rules: dict[str, Any] | None) -> None:
         checks.rules(rules)
 
 
-async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> None:
-    await _jobs(call).set_rules(call.left_s, queue, given)
+async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> int:
+    return await _jobs(call).set_rules(call.left_s, queue, given)
 
 
 async def put(call: Call, queue: str, id_: str, data: bytes, basic: tuple[str, float, Any]) -> Any:
