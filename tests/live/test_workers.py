@@ -367,6 +367,20 @@ async def test_a_worker_on_a_host_of_an_earlier_release(monkeypatch):
         await end(worker)
 
 
+@pytest.mark.parametrize("is_old_host", [False, True])
+@scenario
+async def test_a_client_names_its_stages_if_its_host_reads_them(is_old_host, monkeypatch):
+    if is_old_host:
+        monkeypatch.delitem(connection.CALLS, "jobs.exchange_named")
+    async with connected() as (host, client):
+        orders = client.pipeline("p", echo, str)
+        worker = asyncio.create_task(orders.work())
+        assert await (await orders.put(1, request_id="j")) == "1"
+        await end(worker)
+        names = host.runtime.group.machine.jobs.row("p", "j").stage_names
+        assert list(names) == ([] if is_old_host else ["stages *echo *str"])
+
+
 @scenario
 async def test_an_http_take_counts_once_it_is_confirmed():
     async with hosts() as cluster, aiohttp.ClientSession(f"http://{ports(cluster)}") as http:

@@ -68,8 +68,7 @@ class JobReads:
 
     def missing_stages(self, now_ms: int) -> list[tuple[str, str | int]]:
         """Return (queue, stage) for the stages that jobs wait for and that their takers lack."""
-        since_ms = now_ms - 1500 * job_rows.MISPLACED_MAX_S  # such a job has come up since then
-        return [stage for stage, at_ms in self._table.missing_stages.items() if at_ms > since_ms]
+        return [stage for stage, end_ms in self._table.missing_stages.items() if end_ms > now_ms]
 
     def last_results(self, queue: str) -> Iterable[ResultBatch]:
         """See `Queue.last_results`."""

@@ -67,6 +67,8 @@ OFFER_TRIES_MIN: Final = 3
 MOVES_UNREPORTED_MAX: Final = 6
 """Health reports a job that old and new workers have passed to each other more often."""
 MISSING_STAGES_MAX: Final = 100
+MISSING_STAGE_MS: Final = 45_000
+"""How long health reports a missing stage. A job that waits for it comes up again sooner."""
 _NORMAL: Final = Options().priority
 _NO_RESULT: Final = codec.encode_value(None)
 _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
@@ -354,7 +356,7 @@ class JobApplier:
             if not new or row.declines >= MOVES_UNREPORTED_MAX:
                 if len(missing) > MISSING_STAGES_MAX:
                     missing.clear()
-                missing[awaited] = now_ms
+                missing[awaited] = now_ms + MISSING_STAGE_MS
             new = (new or row).misplaced(now_ms)
         self._table.write(queue, id_, job, new.at(self._fx.revision))
         return None

@@ -65,7 +65,7 @@ class JobTable:
         self.barred: dict[int, None] = dict.fromkeys(barred)
         """The latest takers that were repeated. Their first copy may still arrive."""
         self.missing_stages: dict[tuple[str, str | int], int] = {}
-        """For health only: when takers last lacked a stage, by queue and name or position."""
+        """For health only: until when a stage is reported, by queue and name or position."""
         self.running: dict[tuple[str, str], JobRow] = {}
         """The running jobs by queue and ID. Their order differs between hosts."""
         for key in self.index.keys(job_rows.TAKEN):
