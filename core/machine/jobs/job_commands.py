@@ -305,7 +305,7 @@ def _exchange(command: Sequence[Any]) -> None:
 
 
 def _take(take: Any) -> None:
-    if len(take) == len(Take._fields):
+    if len(take) == 12:  # see `exchange`
         *take, listed = take
         text("list of stages", listed, LIST_BYTES_MAX)
         if not listed.startswith(PREFIX):

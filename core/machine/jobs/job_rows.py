@@ -250,7 +250,8 @@ class JobRow(NamedTuple):
             return self.delayed(0, now_ms).reset()._replace(stage=self.stage + 1, accepted=accepted)
         row = list(self)  # see `taken`
         row[3:5] = "done", now_ms + int(rules.ttl_s * 1000)
-        row[11], row[13] = accepted, now_ms
+        row[11] = accepted
+        row[13] = now_ms
         return make_row(tuple(row))
 
     def reset(self) -> JobRow:
@@ -321,18 +322,20 @@ def encode(row: JobRow, value: bytes | None) -> bytes:
         accepted, retried, since_ms, renewed_ms, process, is_shared, is_unconfirmed, deaths,
         declines, key, expires_ms, names, revision,
     ) = row  # fmt: skip
-    flags, extras = is_shared * _SHARED + is_unconfirmed * _UNCONFIRMED, b""
+    flags = is_shared * _SHARED + is_unconfirmed * _UNCONFIRMED
+    extras = b""
     if value is None:
-        flags, value = flags + _APART, b""
+        flags += _APART
+        value = b""
     if accepted and len(accepted) == 1 and accepted[0] == token:
-        flags, accepted = flags + _ACCEPTED, ()
+        flags += _ACCEPTED
+        accepted = ()
     if errors or accepted or retried or key or names or carried is not None:
         extras = codec.dumps([errors, accepted, retried, key, carried, *names])
-    header = _pack(
+    return _pack(
         flags, len(extras), priority, _STATUS_CODES[status], stage, at_us, due_ms, token, taker,
         ttl_ms, since_ms, renewed_ms, process, expires_ms, revision, failures, deaths, declines,
-    )  # fmt: skip
-    return header + extras + value
+    ) + extras + value  # fmt: skip
 
 
 def decode(record: bytes) -> JobRow:

@@ -137,7 +137,8 @@ class JobApplier:
         """[revision, the positions of the jobs that had no room, those of known IDs if any]"""
         _, _, name, now_ms, jobs, declared, *fills = command
         table = self._table
-        revision, queue, refused = table.begin(), table.open(name, now_ms), list[int]()
+        revision, queue = table.begin(), table.open(name, now_ms)
+        refused: list[int] = []
         if declared:
             self._restore(queue, declared)
         room = queue.rules.jobs_max - queue.depth - queue.failed
@@ -185,7 +186,8 @@ class JobApplier:
     def _idle_workers(self, queue: Queue, *, fills: bool) -> Generator[tuple[Waiter, list[str]]]:
         """Yield the waiter of each new job that is to be offered, and the list for the job's ID."""
         stage = queue.stages.get(0)
-        if not stage or stage.available or queue.rules.of_stage(0).tries < OFFER_TRIES_MIN:
+        rules = queue.rules.of_stage(0) if queue.rules.stages else queue.rules
+        if not stage or stage.available or rules.tries < OFFER_TRIES_MIN:
             return
         is_shared = not fills and self._table.version() >= SHARED_BATCH_VERSION
         turns: deque[tuple[Waiter, list[str]]] = deque()
@@ -236,15 +238,15 @@ class JobApplier:
 
     def _report(self, queue: Queue, reports: Sequence[Report], now_ms: int) -> list[int]:
         """Apply reports, and return the positions of those that came too late."""
-        table, rules, revision, lost = self._table, queue.rules, self._fx.revision, list[int]()
+        table, rules, revision = self._table, queue.rules, self._fx.revision
+        lost: list[int] = []
         for position, (id_, token, verb, payload) in enumerate(reports):
             job = table.find(queue, id_)
             if job is not None and (row := job[0]).accepts(token, verb):
-                stage_rules = rules
                 if rules.stages:  # another program's shorter list must not end the job
-                    stages = max(rules.stages, names_of(*row.stage_names), key=len)
-                    stage_rules = rules.of_stage(row.stage)._replace(stages=stages)
-                new = row.reported(verb, payload, stage_rules, now_ms).at(revision)
+                    stages = max(queue.rules.stages, names_of(*row.stage_names), key=len)
+                    rules = queue.rules.of_stage(row.stage)._replace(stages=stages)
+                new = row.reported(verb, payload, rules, now_ms).at(revision)
                 if new.status in ("waiting", "failed"):  # the taker had the job: refund nothing
                     new = new._replace(taker=0)
                 table.write(queue, id_, job, new, payload if verb in RESULTS else None)
@@ -277,7 +279,9 @@ class JobApplier:
             return []
         if take.id:
             return [take.id] if job and self._take_named(queue, job, take, now_ms) else []
-        stage, taken, missed = queue.stage(take.stage), list[str](), 0
+        stage = queue.stage(take.stage)
+        taken: list[str] = []
+        missed = 0
         count = take.count
         # A process that reports several jobs is busy. Smaller takes would only multiply commands.
         is_idle = reported <= 1 and take.waiter in stage.waiters
@@ -328,8 +332,8 @@ class JobApplier:
         if row.expires_ms and 0 < row.deadline_ms <= now_ms:
             self._table.write(queue, id_, job, row.missed(queue.rules, now_ms).at(revision))
             return False
-        _, _, ttl_ms, taker, process, _, confirm, _, _, _, _, listed = take
-        if (listed or row.stage_names) and not (row := self._place(queue, id_, job, take, now_ms)):
+        _, _, ttl_ms, taker, process, _, confirm = take[:7]
+        if queue.rules.stages and not (row := self._place(queue, id_, job, take, now_ms)):
             return False
         is_unconfirmed = confirm == CONFIRM_ALL or (confirm == CONFIRM_SUSPECTS and row.deaths > 0)
         token = row.token if row.status == "running" else revision

@@ -259,7 +259,7 @@ class JobTable:
         value: bytes | None = None,
     ) -> None:
         """Create, change or delete a job. A `value` of None is kept."""
-        fx, encoded_id = self._fx, id_.encode()
+        encoded_id = id_.encode()
         job = queue.prefix + encoded_id
         if stored is None:
             queue.rows += 1
@@ -270,10 +270,11 @@ class JobTable:
             self._leave(queue, id_, encoded_id, old)
             if old.key and self.version() >= KEY_ORDER_VERSION:
                 queue.update_holder(encoded_id, old, new)
-            if new is not None and new.failures > old.failures:
-                queue.failures_total += 1
-            if new is not None and new.status == "failed" != old.status:
-                fx.failed_jobs.append((queue.name, id_, old, new))
+            if new is not None:
+                if new.failures > old.failures:
+                    queue.failures_total += 1
+                if new.status == "failed" != old.status:
+                    self._fx.failed_jobs.append((queue.name, id_, old, new))
         if self._large.count and (new is None or value is not None):
             self._large.replace(_reference(inline), b"" if new is None else _reference(value))
         if new is None:
@@ -281,16 +282,16 @@ class JobTable:
             self._fx.job_changes[queue.name].append(id_)
             self.recent.pop((queue.name, id_), None)
             self._records.pop(RECORD + job, None)
-            fx.delete(JOBS, RECORD + job)
+            self._fx.delete(JOBS, RECORD + job)
             if inline is None:
-                fx.delete(JOBS, job_rows.VALUE + job)
+                self._fx.delete(JOBS, job_rows.VALUE + job)
             return
         if value is not None:
             if len(value) > INLINE_BYTES_MAX:
-                fx.put(JOBS, job_rows.VALUE + job, value)
+                self._fx.put(JOBS, job_rows.VALUE + job, value)
                 value = None
             elif inline is None:
-                fx.delete(JOBS, job_rows.VALUE + job)
+                self._fx.delete(JOBS, job_rows.VALUE + job)
             inline = value
         self._records[RECORD + job] = encode(new, inline)
         self.recent[queue.name, id_] = new, inline
