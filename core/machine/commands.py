@@ -52,6 +52,7 @@ HASH_COMPARE_VERSION: Final = 11
 DICT_ORDER_VERSION: Final = 11
 FOLLOWS_VERSION: Final = 11
 CLASS_REQUIREMENT_VERSION: Final = 11
+STAGE_NAMES_VERSION: Final = 11
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 
