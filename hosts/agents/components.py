@@ -23,6 +23,7 @@ from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
 from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
+from quorate.hosts.agents.health.revival import Revival
 from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
 from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
@@ -214,6 +215,14 @@ class AgentComponents:
             this_host,
             deactivate=self.activations.lose,
             on_left=self.calls.on_left,
+        )
+        self.revival = Revival(
+            context,
+            self,
+            self.reminders,
+            self.durable_messages,
+            self.local_runs,
+            self.ownership.downs,
         )
         self.copies = StateCopies(context)
         self.latency_targets = LatencyTargets(context, self.classes, topics.events.emit)

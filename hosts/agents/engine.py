@@ -133,6 +133,7 @@ class AgentEngine:
             parts.streams.sweep()
             parts.reminders.on_beat()
             parts.durable_messages.on_beat()
+            parts.revival.on_beat()
             parts.run_collector.on_beat()
             parts.orphaned_runs.on_beat()
             parts.run_index.on_beat()
@@ -338,6 +339,7 @@ class AgentEngine:
             parts.durable_messages,
             parts.local_runs,
             parts.admissions,
+            parts.revival,
             parts.run_collector,
             parts.orphaned_runs,
             parts.run_index,
@@ -383,7 +385,7 @@ class AgentEngine:
             parts.code_search,
             parts.placement,
             parts.activations.crashes,
-            *(parts.local_runs, parts.run_collector, parts.schedules),
+            *(parts.local_runs, parts.run_collector, parts.schedules, parts.revival),
             parts.job_outbox,
             *(parts.orphaned_runs, parts.admissions),
             *(parts.restarts, parts.ownership, parts.states, parts.durable_messages),

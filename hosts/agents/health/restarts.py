@@ -2,8 +2,8 @@
 
 A running agent gets a new epoch before its restart, which
 fences its old instance. Its messages wait meanwhile. An agent that exceeds the limit stays `failed`
-in the Raft group until a call or an operator restarts it (see `model/failed_agents.py`), and keeps
-its name, owners and state.
+in the Raft group until a call, due work or an operator restarts it (see `model/failed_agents.py`),
+and keeps its name, owners and state.
 """
 
 from __future__ import annotations
@@ -28,13 +28,11 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
-from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
 from quorate.core.retry_policy import retry_after_s
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model import failed_agents, failed_starts
-from quorate.hosts.model.crashes import CRASHES
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -140,7 +138,9 @@ class Restarts:
         self._report_error(activation.name, error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
         wait_s = retry_after_s(error)
-        if wait_s is None and self._is_transient(error, has_run=has_run):
+        if failed_agents.last_pause(self._group, activation.record):
+            wait_s = None  # it is on trial, and a backoff would keep its callers waiting
+        elif wait_s is None and self._is_transient(error, has_run=has_run):
             wait_s = self._transient_backoff_s(activation)
         elif wait_s is None and not (has_run and _is_permanent(error)):
             wait_s = self._next_s(activation)
@@ -266,10 +266,9 @@ class Restarts:
     # --- marking as failed ------------------------------------------------------------------------
 
     def _give_up(self, activation: Activation, why: str, *, is_transient: bool = False) -> None:
-        """Mark the agent as failed. If its cause `is_transient`, a later call can restart it."""
+        """Mark the agent as failed. If its cause `is_transient`, it is restarted after a pause."""
         self._counts["given_up"] += 1
         name, epoch = activation.name, activation.epoch
-        key = failed_agents.pause_key(activation.life)
         # A restart would skip an unfinished repair, and would evade a supervisor's policy.
         needs_repair = self._repairs.pop((name, activation.life), None)
         is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)
@@ -277,7 +276,7 @@ class Restarts:
             pause = failed_agents.next_pause(self._group, activation.record)
             outlook = "until a later call restarts it"
         else:
-            pause = commands.delete(key, CRASHES)
+            pause = failed_agents.end_pause(activation.life)
             outlook = "and will not be restarted"
         self.context.on_problem(f"agent {name!r} is marked as failed {outlook}: {why}")
         self.context.error_log.succeeded(_activating(name))
@@ -285,7 +284,7 @@ class Restarts:
 
         async def tell() -> None:
             try:
-                if is_transient or self._group.machine.kv_get(key, CRASHES):
+                if is_transient or failed_agents.last_pause(self._group, activation.record):
                     await self._group.propose(pause, 1000, CALL_TIMEOUT_S)
                 await self.bindings.update(name, epoch, status="failed", timeout=CALL_TIMEOUT_S)
             except QuorateError as error:

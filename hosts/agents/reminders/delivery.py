@@ -155,6 +155,10 @@ class Deliveries:
     def now_ms(self) -> int:
         return self._group.time.now_ms()
 
+    def has_due(self, record: AgentRecord) -> bool:
+        """Return whether any stored work of an agent is due, wherever the agent is."""
+        return min(self._standing(record).values(), default=math.inf) <= self.now_ms()
+
     def _check_soon(self) -> None:
         if not self._soon and not self._stopped:
             self._soon = True

@@ -110,7 +110,7 @@ async def test_a_call_restarts_a_failed_agent_after_a_growing_pause(loses_host):
         await pause(2)
         with pytest.raises(quorate.StartFailed, match="down"):
             await account.add(0)
-        await pause(4)
+        await pause(1)
         with pytest.raises(quorate.StartFailed, match=r"a call in [23]\.\d s"):
             await account.add(0)
         OUTAGE.clear()
@@ -254,7 +254,7 @@ async def test_leaving_a_stream_at_its_last_item_warns(usage_log, method, last, 
     ("bug", "test", "arguments"),
     [
         (
-            (failed_agents, "PAUSE_RESET_MS", 0),
+            (failed_agents, "PAUSE_MAX_S", 2),
             test_a_call_restarts_a_failed_agent_after_a_growing_pause,
             {"loses_host": False},
         ),

@@ -1,0 +1,38 @@
+"""Restarts a failed agent that nobody calls, once its pause is over and work is due for it."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from quorate.core.errors import QuorateError
+from quorate.hosts.model.crashes import CRASHES, read_record
+from quorate.hosts.model.failed_agents import PAUSE_PREFIX, TRIAL_WAIT_S, check_pause_over
+from quorate.hosts.model.leader_task import LeaderTask
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.reminders.delivery import Deliveries
+    from quorate.hosts.model.context import AgentContext
+
+
+class Revival(LeaderTask):
+    """Runs on the leader, because a failed agent is not placed again when its host is lost."""
+
+    def __init__(self, context: AgentContext, parts: AgentParts, *sources: Deliveries) -> None:
+        super().__init__(context, "restart failed agents")
+        self._parts = parts
+        self._sources = sources
+
+    async def _round(self) -> None:
+        parts, machine = self._parts, self._group.machine
+        for row in machine.kv_rows(PAUSE_PREFIX, CRASHES):
+            record = machine.agent(read_record(row.value).agent)
+            if record and record.status == "failed":
+                cls = parts.classes.get(record.kind)
+                if (cls and cls.cls.eager) or any(one.has_due(record) for one in self._sources):
+                    with suppress(QuorateError):  # the next round looks at it again
+                        check_pause_over(self._group, record)
+                        await parts.bindings.restart(record, TRIAL_WAIT_S)
+            await asyncio.sleep(0)
