@@ -28,7 +28,8 @@ from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 # of tombstones (`tombstones.py`), the order of a key's jobs and the known IDs in a put's result.
 # 10 shares a batch of jobs among the idle workers, and adds `increment` and a `finish_job` token.
 # 11 lets a put of jobs fill one process after another, and a transaction compare a value by hash.
-# With it, every member also honours the `min_version` of calls and runs.
+# With it, every member also honours the `min_version` of calls and runs, and a job that has failed
+# records when its first attempt began.
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
@@ -50,6 +51,7 @@ PREFETCH_VERSION: Final = 10
 FILLING_PUT_VERSION: Final = 11
 HASH_COMPARE_VERSION: Final = 11
 FOLLOWS_VERSION: Final = 11
+FIRST_ATTEMPT_VERSION: Final = 11
 CLASS_REQUIREMENT_VERSION: Final = 11
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""

@@ -6,11 +6,14 @@ later component is passed as a lambda, which looks that component up only when i
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from itertools import islice
 from typing import Any
 
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine.records import AgentRecord
+from quorate.core.time_slicing import SLICE_ITEMS_MAX
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agent import Agent, AgentServices
@@ -28,7 +31,7 @@ from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
 from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
 from quorate.hosts.agents.messaging.calls import Calls
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter, DeadLetters, oldest_first
 from quorate.hosts.agents.messaging.deadlocks import DeadlockDetector
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.messaging.inbox import Inbox
@@ -266,9 +269,19 @@ class AgentComponents:
         self.code_search = CodeSearch(context, self, self.placement, self.migration)
         self.minority = Minority(context, self)
 
-    def dead_letter_candidates(self, id_: str) -> list[DeadLetter]:
+    async def read_dead_letters(self, name: str | None) -> list[DeadLetter]:
+        """As `Agents.dead_letters`, but in slices, between which the host keeps serving."""
+        letters: list[DeadLetter | None] = [*self.dead_letters.all()]
+        stored = self.durable_messages.dead_letters(name)
+        while batch := list(islice(stored, SLICE_ITEMS_MAX)):
+            letters += batch
+            await asyncio.sleep(0)
+        return oldest_first(letters, name)
+
+    async def dead_letter_candidates(self, id_: str) -> list[DeadLetter]:
         """Return dead letters that include the one with this ID, if it exists."""
-        return self.dead_letters.with_id(id_) or self.durable_messages.candidates(id_)
+        known = self.dead_letters.with_id(id_) or self.durable_messages.with_id(id_)
+        return known or await self.read_dead_letters(None)
 
     def _reports(self) -> list[Any]:
         """Collect the reports of failovers, partitions and restores."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from argparse import Namespace
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypedDict
 
@@ -63,9 +64,9 @@ class AgentRows(OneAgent):
     limit: Limit = LIST_ITEMS_MAX
 
 
-def _newest(name: str, rows: list[Any], limit: int) -> dict[str, Any]:
-    """Return the last rows that fit into a response. `more` is true if older rows were omitted."""
-    taken, more = fitting(reversed(rows), limit)
+def _newest(name: str, newest_first: Iterable[Any], limit: int) -> dict[str, Any]:
+    """Return the newest rows that fit into a response, oldest first, and whether there are more."""
+    taken, more = fitting(newest_first, limit)
     return {name: taken[::-1], "more": more}
 
 
@@ -541,9 +542,10 @@ class Mailbox(Activity):
     more: bool
 
 
-def _dead_letters(call: Call, name: str | None, skip: int = 0) -> dict[str, Any]:
-    letters = [{**one._asdict(), "id": one.id} for one in call.host.agents.dead_letters(name)]
-    return _newest("dead_letters", letters[: -skip or None], len(letters))
+async def _dead_letters(call: Call, name: str | None, skip: int = 0) -> dict[str, Any]:
+    letters = await call.host.runtime.agents.parts.read_dead_letters(name)
+    rows = ({**one._asdict(), "id": one.id} for one in letters[::-1][skip:])
+    return _newest("dead_letters", rows, len(letters))
 
 
 @Operation(
@@ -560,7 +562,7 @@ async def mailbox(call: Call, request: OneAgent) -> dict[str, Any]:
     """
     shown = await call.host.agents.describe(request.name, timeout=call.timeout)
     activity = {key: shown.get(key) for key in Activity.__struct_fields__}
-    return activity | _dead_letters(call, request.name)
+    return activity | await _dead_letters(call, request.name)
 
 
 class AgentChange(Struct):
@@ -595,7 +597,7 @@ async def log(call: Call, request: AgentRows) -> dict[str, Any]:
     The response has the latest lifecycle events that this host retains, oldest first.
     """
     found = call.host.agents.history(request.name, limit=request.limit + 1)
-    return _newest("log", found, request.limit)
+    return _newest("log", reversed(found), request.limit)
 
 
 class AgentClasses(Struct):
@@ -676,7 +678,7 @@ async def dead_letters(call: Call, request: ListDeadLetters) -> dict[str, Any]:
     These [dead letters](agents.md#dead-letters) are stored in the Raft group and on this host.
     `more` is true if older ones were omitted.
     """
-    return _dead_letters(call, None, request.skip)
+    return await _dead_letters(call, None, request.skip)
 
 
 class OneDeadLetter(Struct):
@@ -703,7 +705,7 @@ async def retry_dead_letter(call: Call, request: OneDeadLetter) -> RetriedDeadLe
 
     group, id_ = call.host.runtime.group, request.id
     await group.read_point("linearizable", call.timeout)
-    letters = call.host.runtime.agents.parts.dead_letter_candidates(id_)
+    letters = await call.host.runtime.agents.parts.dead_letter_candidates(id_)
     exists = any(letter.id == id_ for letter in letters)
     if (key := call.request_id) is not None:
         existed = await group.once.first(f"dead letter {id_}", key, exists, call.timeout)

@@ -9,13 +9,15 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
+from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.retry import Retry, error_classes
 from quorate.core.tracing import Carried
 from quorate.hosts.user_code.remote_errors import class_name
 
 DEAD: Final = "quorate.dead"
-"""The namespace that lists dead letters by time and message key."""
+"""The namespace that lists dead letters by time and message key. A value is the agent's class, or
+empty if the agent did not exist or an earlier release wrote the row."""
 DEAD_BYTES_MAX: Final = 64 << 20
 """The limit for the dead letters of one agent class or one consumer group."""
 DEAD_OVERHEAD_BYTES: Final = 512
@@ -96,6 +98,11 @@ def key_of(target: str, life: int, epoch: int, number: int) -> str:
 def dead_key(message: DurableMessage, key: str) -> str:
     """Return the key that lists a dead letter. These keys sort oldest first."""
     return f"{message.at_ms:012x}*{key}"
+
+
+def list_as_dead(message: DurableMessage, key: str, kind: str) -> commands.Command:
+    """Return the write that lists a dead letter. `kind` is its agent's class, or "" if unknown."""
+    return commands.put(dead_key(message, key), codec.dumps([0, kind.encode()]), ns=DEAD)
 
 
 def target_of(key: str) -> str:

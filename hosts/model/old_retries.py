@@ -16,7 +16,7 @@ REQUEST_ID_KEPT_MS: Final = 3_600_000
 OLD_RETRY: Final = "old_retry"
 """The option of a call that holds the value of `old_retry`."""
 old_retry: Final = ContextVar("quorate_old_retry", default="")
-"""Describes the current job or run, if it is a retry and older than `REQUEST_ID_KEPT_MS`."""
+"""Describes the current job or run, if it first ran over `REQUEST_ID_KEPT_MS` ago."""
 
 
 def warn_of_old_retry(work: str, method: str) -> None:

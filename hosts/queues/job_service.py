@@ -433,8 +433,7 @@ class Jobs:
         }
         if row.key:
             view["key"] = row.key
-        is_retry = row.errors or row.deaths
-        if is_retry and self._group.time.now_ms() - row.at_us // 1000 > REQUEST_ID_KEPT_MS:
+        if 0 < row.since_ms < self._group.time.now_ms() - REQUEST_ID_KEPT_MS:
             view["is_old_retry"] = True
         if row.deaths:
             is_suspect = row.is_suspect(self._group.machine.jobs.rules(queue).of_stage(row.stage))

@@ -21,7 +21,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.write_batch import AGENT_MESSAGES, AgentChange
-from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, waits
+from quorate.hosts.model.durable_message import DurableMessage, list_as_dead, waits
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_name
 from quorate.hosts.model.topic_messages import KEY
@@ -150,7 +150,9 @@ class Router:
                     self._background.now_ms(), row.host, "", 0, method, body, None, *again
                 )
                 message = message._replace(carried=row.carried, on=handler.on)
-                writes = self._tell(f"{name}*t{rows.id_of(topic)}*", message, entry, log)
+                writes = self._tell(
+                    f"{name}*t{rows.id_of(topic)}*", message, entry, log, handler.kind
+                )
                 if handler.agent:
                     writes.append(rows.put(rows.key_of(rows.WANTED, name), handler.kind))
                 yield after, writes
@@ -173,12 +175,14 @@ class Router:
                     found.setdefault((name, handler.method), handler)
         return found
 
-    def _tell(self, line: str, message: DurableMessage, entry: Entry, log: Log) -> list[Command]:
+    def _tell(
+        self, line: str, message: DurableMessage, entry: Entry, log: Log, kind: str
+    ) -> list[Command]:
         key = f"{line}{entry.position:016x}{rows.id_of(message.method)}"
         writes: list[Command] = []
         if self._is_behind(line, log.floor):
             message = message._replace(why=f"it is {BEHIND_MESSAGES_MAX} messages behind its topic")
-            writes.append(commands.put(dead_key(message, key), codec.dumps([0, b""]), ns=DEAD))
+            writes.append(list_as_dead(message, key, kind))
         return [*writes, commands.put(key, codec.dumps([0, message.encode()]), ns=AGENT_MESSAGES)]
 
     def _is_behind(self, line: str, floor: int) -> bool:

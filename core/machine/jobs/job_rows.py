@@ -107,7 +107,8 @@ class JobRow(NamedTuple):
     retried: str = ""
     """The request ID of the last `retry` call."""
     since_ms: int = 0
-    """Done: when it finished. A row without it is indexed in `LATER` alone."""
+    """Done: when it finished. A row without it is indexed in `LATER` alone. Otherwise: when
+    the first attempt of this stage began, once that has failed or was extended, or 0."""
     # Earlier releases drop the following fields when they change a row.
     renewed_ms: int = 0
     """Running: when the take began or was last extended."""

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from quorate.core import codec
-from quorate.core.machine.commands import KEY_ORDER_VERSION
+from quorate.core.machine.commands import FIRST_ATTEMPT_VERSION, KEY_ORDER_VERSION
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import Index, IndexRange
 from quorate.core.machine.jobs.job_commands import Cursor
@@ -268,10 +268,20 @@ class JobTable:
             self._leave(queue, id_, encoded_id, old)
             if old.key and self.version() >= KEY_ORDER_VERSION:
                 queue.update_holder(encoded_id, old, new)
-            if new is not None and new.failures > old.failures:
-                queue.failures_total += 1
-            if new is not None and new.status == "failed" != old.status:
-                fx.failed_jobs.append((queue.name, id_, old, new))
+            # A job that succeeds at once, without an extension, skips all of this.
+            if new is not None and (
+                new.errors or new.deaths or new.status == old.status == "running"
+            ):
+                queue.failures_total += new.failures > old.failures
+                if new.status == "failed" != old.status:
+                    fx.failed_jobs.append((queue.name, id_, old, new))
+                if (
+                    new.status != "done"
+                    and new.stage == old.stage
+                    and self.version() >= FIRST_ATTEMPT_VERSION
+                ):
+                    began_ms = 0 if old.status == "waiting" else old.renewed_ms
+                    new = new._replace(since_ms=old.since_ms or began_ms)
         if self._large.count and (new is None or value is not None):
             self._large.replace(_reference(inline), b"" if new is None else _reference(value))
         if new is None:

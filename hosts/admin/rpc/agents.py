@@ -165,7 +165,7 @@ async def dead_letters(call: Call, name: str | None) -> list[tuple[Any, ...]]:
 async def older_dead_letters(call: Call, name: str | None, skip: int) -> list[tuple[Any, ...]]:
     """Return the dead letters before the newest `skip` that fit into a response, oldest first."""
     await call.host.runtime.group.read_point("linearizable", call.left_s)
-    letters = call.host.agents.dead_letters(name)
+    letters = await call.host.runtime.agents.parts.read_dead_letters(name)
     budget, found = PageBudget(len(letters)), list[tuple[Any, ...]]()
     for letter in letters[::-1][skip:]:
         row = (*letter, letter.id, letter.body if isinstance(letter, RetryableLetter) else b"")
@@ -176,7 +176,7 @@ async def older_dead_letters(call: Call, name: str | None, skip: int) -> list[tu
 
 
 async def retry_dead(call: Call, id_: str) -> None:
-    await find_letter(call.host.runtime.agents.parts.dead_letter_candidates(id_), id_).retry()
+    await find_letter(await call.host.runtime.agents.parts.dead_letter_candidates(id_), id_).retry()
 
 
 async def stream(call: Call, message: Message) -> None:

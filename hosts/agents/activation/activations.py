@@ -39,7 +39,13 @@ from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.turn_runner import start_shared
 from quorate.hosts.agents.activation.yielding import TurnGate
-from quorate.hosts.model import failed_agents
+from quorate.hosts.model.failed_agents import (
+    REMEDY,
+    TRIAL_WAIT_S,
+    end_pause,
+    last_pause,
+    still_failed,
+)
 from quorate.hosts.model.failed_starts import reason_of
 from quorate.hosts.model.lifecycle import LifecycleEvent, Status
 from quorate.hosts.model.log_context import belong_to
@@ -170,7 +176,7 @@ class Activations:
         if not self.may_act():
             raise Fenced(f"host {me!r} cannot be sure that it may run its agents")
         if record.status == "failed":
-            raise StartFailed(f"agent {target!r} is marked as failed: {failed_agents.REMEDY}")
+            raise StartFailed(f"agent {target!r} is marked as failed: {REMEDY}")
         if self._failed_starts.get(target) == record.epoch:
             raise StartFailed(f"agent {target!r} did not start, and is being stopped")
         for gate in self.gates:
@@ -186,23 +192,23 @@ class Activations:
         self._counts["brought_up"] += 1
         message_loop.start(activation, self.crashes.on_activation(activation))
         # A new agent has its first epoch and no pause, so its start needs no read.
-        if record.epoch != record.life and failed_agents.last_pause(self.context.group, record):
+        if record.epoch != record.life and last_pause(self.context.group, record):
             self._spawn(self._watch_trial(activation))
         return activation
 
     async def _watch_trial(self, activation: Activation) -> None:
         """Refuse the calls of an agent on trial before they time out, and record its success."""
-        until = self.now() + failed_agents.TRIAL_WAIT_S
+        until = self.now() + TRIAL_WAIT_S
         while not activation.brought_up.done():
             limit = self.now() + 2 * TRIAL_CHECK_S if self.now() < until else math.inf
             for message in list(activation.queue):
                 if deadline_of(message) < limit:  # never a tell, which can wait
                     activation.mailbox.remove(message)
-                    message.fail(failed_agents.still_failed(activation.name))
+                    message.fail(still_failed(activation.name))
             await asyncio.wait([activation.brought_up], timeout=TRIAL_CHECK_S)
         with suppress(QuorateError):  # the trial then continues with the next activation
             await activation.brought_up
-            await self.context.group.propose(failed_agents.end_pause(activation.life), 64, None)
+            await self.context.group.propose(end_pause(activation.life), 64, None)
 
     def prepare(self, name: str, life: int, epoch: int, checkpoint: Any) -> None:
         """Keep a checkpoint that was made at `epoch`, unless the agent has moved on since."""

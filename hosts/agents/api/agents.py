@@ -48,7 +48,7 @@ from quorate.hosts.agents.api.listing import AgentInfo, AgentPages
 from quorate.hosts.agents.api.start_plans import START_S, Blueprint
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.directory.history import AgentHistory
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter, oldest_first
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_links import check_link
@@ -141,7 +141,7 @@ class Agents(PublicApi):
         parts: AgentParts,
         *,
         calls: Calls,
-        dead_letters: Callable[[str | None], list[DeadLetter]],
+        dead_letters: Callable[[str | None], list[DeadLetter | None]],
         anonymous: AnonymousAgents,
         ownership: Ownership,
         placement: Placement,
@@ -1216,8 +1216,7 @@ class Agents(PublicApi):
         Returns:
             The dead letters, oldest first.
         """
-        letters = sorted(self._dead_letters(name), key=lambda letter: letter.at)
-        return [letter for letter in letters if name is None or letter.target == name]
+        return oldest_first(self._dead_letters(name), name)
 
     def reports(self) -> list[Any]:
         """List what was lost or reconciled in failovers, partition healing and restores.

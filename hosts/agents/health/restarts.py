@@ -32,7 +32,8 @@ from quorate.core.retry import backoff_s
 from quorate.core.retry_policy import retry_after_s
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error
-from quorate.hosts.model import failed_agents, failed_starts
+from quorate.hosts.model import failed_starts
+from quorate.hosts.model.failed_agents import end_pause, last_pause, next_pause
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -138,7 +139,7 @@ class Restarts:
         self._report_error(activation.name, error)
         has_run = hasattr(activation, "state")  # its constructor runs once the state is open
         wait_s = retry_after_s(error)
-        if failed_agents.last_pause(self._group, activation.record):
+        if last_pause(self._group, activation.record):
             wait_s = None  # it is on trial, and a backoff would keep its callers waiting
         elif wait_s is None and self._is_transient(error, has_run=has_run):
             wait_s = self._transient_backoff_s(activation)
@@ -273,10 +274,10 @@ class Restarts:
         needs_repair = self._repairs.pop((name, activation.life), None)
         is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)
         if is_transient and not (needs_repair or is_supervised):
-            pause = failed_agents.next_pause(self._group, activation.record)
+            pause = next_pause(self._group, activation.record)
             outlook = "until a later call restarts it"
         else:
-            pause = failed_agents.end_pause(activation.life)
+            pause = end_pause(activation.life)
             outlook = "and will not be restarted"
         self.context.on_problem(f"agent {name!r} is marked as failed {outlook}: {why}")
         self.context.error_log.succeeded(_activating(name))
@@ -284,7 +285,7 @@ class Restarts:
 
         async def tell() -> None:
             try:
-                if is_transient or failed_agents.last_pause(self._group, activation.record):
+                if is_transient or last_pause(self._group, activation.record):
                     await self._group.propose(pause, 1000, CALL_TIMEOUT_S)
                 await self.bindings.update(name, epoch, status="failed", timeout=CALL_TIMEOUT_S)
             except QuorateError as error:

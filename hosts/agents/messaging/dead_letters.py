@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict, deque
 from collections.abc import Awaitable, Callable, Iterable
 from hashlib import blake2b
+from itertools import chain
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from quorate.core.error_logging import Cause
@@ -114,10 +116,17 @@ def find_letter(letters: Iterable[DeadLetter], id_: str) -> DeadLetter:
     raise NotFound(f"this host has no dead letter {id_!r:.60}: it may have been retried already")
 
 
-def owner_of(group: Group, target: str) -> str:
-    """Describe the class whose limit applies to the dead letters of an agent."""
+def owner_of(group: Group, target: str, stored_kind: bytes | None = None) -> str:
+    """Describe the class whose limit applies to a dead letter: the stored one, or its agent's."""
     record = group.machine.agent(target)
-    return "agents that do not exist" if record is None else f"class {record.kind!r}"
+    kind = stored_kind.decode() if stored_kind else record and record.kind
+    return f"class {kind!r}" if kind else "agents that do not exist"
+
+
+def oldest_first(letters: Iterable[DeadLetter | None], name: str | None) -> list[DeadLetter]:
+    """Sort the dead letters of one agent, or of all."""
+    wanted = (letter for letter in letters if letter and name in (None, letter.target))
+    return sorted(wanted, key=attrgetter("at"))
 
 
 class DeadLetters:
@@ -182,9 +191,8 @@ class DeadLetters:
         return [letters[id_] for letters in self._retryable.values() if id_ in letters]
 
     def all(self) -> list[DeadLetter]:
-        """Return the dead letters, oldest first."""
-        retryable = (letter for letters in self._retryable.values() for letter in letters.values())
-        return sorted((*self._kept, *retryable), key=lambda letter: letter.at)
+        """Return the dead letters, unsorted."""
+        return list(chain(self._kept, *map(dict.values, self._retryable.values())))
 
 
 def _size_of(letter: RetryableLetter) -> int:

@@ -42,12 +42,11 @@ from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Sta
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
-    DEAD,
     RETRY,
     DurableMessage,
-    dead_key,
     key_of,
     line_of,
+    list_as_dead,
     waits,
 )
 from quorate.hosts.model.message import BEHIND, MESSAGE_BYTES, WAITING_BYTES_MAX, Sender
@@ -387,10 +386,11 @@ class GuaranteedSender:
             self._keep_dead(tell, durable.sender, durable.why)
             return
         key = f"{target}*client*{letter_id(id_)}"
+        record = self._directory.peek(target)
         command = commands.txn(
             [commands.compare(key, "exists", "=", False, ns=AGENT_MESSAGES)],
             [
-                commands.put(dead_key(durable, key), codec.dumps([0, b""]), ns=DEAD),
+                list_as_dead(durable, key, record.kind if record else ""),
                 commands.put(
                     key, codec.dumps([0, durable._replace(sender="").encode()]), ns=AGENT_MESSAGES
                 ),

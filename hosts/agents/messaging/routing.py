@@ -40,7 +40,12 @@ from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S, Flushe
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.model import envelope as wire
-from quorate.hosts.model import failed_agents
+from quorate.hosts.model.failed_agents import (
+    TRIAL_WAIT_S,
+    check_pause_over,
+    last_pause,
+    still_failed,
+)
 from quorate.hosts.model.message import TELL_KEPT_S, WAITING_BYTES_MAX, Message, Sender
 from quorate.hosts.model.names import home_of
 
@@ -393,17 +398,17 @@ class MessageRouter:
             if record is None:
                 raise AgentNotFound(f"agent {target!r} does not exist")
         is_failed = record.status == "failed"
-        if is_failed or (not record.lease and failed_agents.last_pause(self._group, record)):
+        if is_failed or (not record.lease and last_pause(self._group, record)):
             # Half of the time is left, so that the caller gets `StartFailed` and not a timeout.
             now = self._clock()
-            wait_s = min(failed_agents.TRIAL_WAIT_S, max(AGAIN_S, (until - now) / 2))
+            wait_s = min(TRIAL_WAIT_S, max(AGAIN_S, (until - now) / 2))
             if is_failed:
-                failed_agents.check_pause_over(self._group, record)
+                check_pause_over(self._group, record)
                 with suppress(NotFound, Unavailable):  # the next lookup shows what has happened
                     await self._bindings.restart(record, wait_s)
             if directory.lookup(target) != record or await directory.wait(target, now + wait_s):
                 return "", 0
-            raise failed_agents.still_failed(target)
+            raise still_failed(target)
         if self._context.cut_off():
             instead = self._stand_in(record)
             if instead is not None:

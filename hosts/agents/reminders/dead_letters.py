@@ -47,5 +47,5 @@ def keep_dead_hook(
             key, message = row.key, message._replace(at_ms=earlier.at_ms)
             break
     buffer = holder.state.begin(turn)
-    buffer.add_row(DEAD, dead_key(message, key), b"")
+    buffer.add_row(DEAD, dead_key(message, key), holder.record.kind.encode())
     buffer.add_row(AGENT_MESSAGES, key, message.encode())

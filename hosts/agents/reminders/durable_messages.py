@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -44,6 +44,7 @@ from quorate.hosts.model.durable_message import (
     hook_of,
     key_of,
     line_of,
+    list_as_dead,
     read_message,
     target_of,
     waits,
@@ -250,7 +251,7 @@ class DurableMessages(Deliveries):
             return  # handled by an earlier turn whose outcome was unknown
         buffer = activation.state.begin(turn)
         if delivery.why_dead:
-            buffer.add_row(DEAD, dead_key(message, key), b"")
+            buffer.add_row(DEAD, dead_key(message, key), activation.record.kind.encode())
             buffer.add_row(AGENT_MESSAGES, key, message._replace(why=delivery.why_dead).encode())
             return
         if hook := hook_of(key, message):
@@ -353,13 +354,12 @@ class DurableMessages(Deliveries):
 
     async def _dead_letter(self, row: KvRecord, message: DurableMessage, why: str) -> None:
         """Make a message a dead letter, unless it was handled meanwhile."""
-        dead = message._replace(why=why)
-        written = codec.dumps([read_stamped(row.value)[0] + 1, dead.encode()])
+        written = _rewritten(row, message, why)
         command = commands.txn(
             [commands.compare(row.key, "version", "=", row.version, ns=AGENT_MESSAGES)],
             [
                 commands.put(row.key, written, ns=AGENT_MESSAGES),
-                commands.put(dead_key(message, row.key), codec.dumps([0, b""]), ns=DEAD),
+                list_as_dead(message, row.key, ""),
             ],
         )
         with self._context.error_log.attempt(CLEANUP):
@@ -379,12 +379,12 @@ class DurableMessages(Deliveries):
             self._dead_credit_rows -= 1
             if not self._dead_credit_rows % PAGE_ROWS:
                 await asyncio.sleep(0)
-            record = group.machine.kv_get(key := row.key.partition("*")[2], AGENT_MESSAGES)
-            message = None if record is None else read_message(record.value)
-            if record is None or message is None or not message.why:  # it was retried
+            if not (dead := self._read_dead(row.key)):
                 await self._delete((), (row.key,))
                 continue
-            owner = owner_of(group, target_of(key))
+            record, _ = dead
+            key = record.key
+            owner = owner_of(group, target_of(key), read_stamped(row.value)[1])
             sizes[owner] += durable_message.DEAD_OVERHEAD_BYTES + len(record.value)
             if sizes[owner] <= durable_message.DEAD_BYTES_MAX:
                 continue
@@ -398,30 +398,35 @@ class DurableMessages(Deliveries):
 
     # --- dead letters -----------------------------------------------------------------------------
 
-    def dead_letters(self, name: str | None = None) -> list[DeadLetter]:
-        """Return the dead letters that the Raft group stores for an agent or all, oldest first."""
-        listed = (row.key for row in self._group.machine.kv_rows("", DEAD))
-        letters = {
-            key: letter
-            for key in listed
-            if name in (None, target_of(key.partition("*")[2])) and (letter := self._letter(key))
-        }
+    def dead_letters(self, name: str | None) -> Iterator[DeadLetter | None]:
+        """Read the dead letters that the Raft group stores for an agent or all, oldest first.
+
+        A row that is skipped yields None, so that the reader can pause after any row.
+        """
         if name is None:
             self._listed.clear()
-        self._listed.update((letter.id, key) for key, letter in letters.items())
-        return list(letters.values())
+        for row in self._group.machine.kv_rows("", DEAD):
+            is_wanted = name in (None, target_of(row.key.partition("*")[2]))
+            if letter := self._letter(row.key) if is_wanted else None:
+                self._listed[letter.id] = row.key
+            yield letter
 
-    def candidates(self, id_: str) -> list[DeadLetter]:
-        """Return the letters among which this ID is, without a scan if it was listed here."""
-        letter = self._letter(self._listed.pop(id_)) if id_ in self._listed else None
-        return self.dead_letters() if letter is None else [letter]
+    def with_id(self, id_: str) -> list[DeadLetter]:
+        """Return the dead letter with this ID, if it was listed here."""
+        letter = self._letter(self._listed.pop(id_, ""))
+        return [letter] if letter else []
+
+    def _read_dead(self, listed: str) -> tuple[KvRecord, DurableMessage] | None:
+        """Return the row and the message that a key of `DEAD` lists, unless it was retried."""
+        record = self._group.machine.kv_get(listed.partition("*")[2], AGENT_MESSAGES)
+        message = record and read_message(record.value)
+        return (record, message) if record and message and message.why else None
 
     def _letter(self, listed: str) -> DeadLetter | None:
-        key = listed.partition("*")[2]
-        record = self._group.machine.kv_get(key, AGENT_MESSAGES)
-        message = None if record is None else read_message(record.value)
-        if record is None or message is None or not message.why:
+        if not (dead := self._read_dead(listed)):
             return None
+        record, message = dead
+        key = record.key
         kind = hook_of(key, message) or "tell"
         sender = "client" if line_of(key).endswith("*client*") else message.sender
         at = self._group.time.to_wall_ms(message.at_ms) / 1000
@@ -432,11 +437,10 @@ class DurableMessages(Deliveries):
 
     async def _again(self, listed: str) -> None:
         key = listed.partition("*")[2]
-        record = self._group.machine.kv_get(key, AGENT_MESSAGES)
-        message = None if record is None else read_message(record.value)
-        if record is None or message is None or not message.why:
+        if not (dead := self._read_dead(listed)):
             raise Refused(f"the message to agent {target_of(key)!r} is no longer a dead letter")
-        data = codec.dumps([read_stamped(record.value)[0] + 1, message._replace(why="").encode()])
+        record, message = dead
+        data = _rewritten(record, message, "")
         command = commands.txn(
             [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
             [commands.put(key, data, ns=AGENT_MESSAGES), commands.delete(listed, DEAD)],
@@ -444,6 +448,11 @@ class DurableMessages(Deliveries):
         _, _, answer = await self._group.propose(command, 2 * len(listed) + len(data), None)
         if not results.raise_for(answer, f"send a message to agent {target_of(key)!r} again")[1]:
             raise Refused(f"the dead letter of agent {target_of(key)!r} has changed meanwhile")
+
+
+def _rewritten(row: KvRecord, message: DurableMessage, why: str) -> bytes:
+    """Return the next value of a message's row: a dead letter, or pending if `why` is empty."""
+    return codec.dumps([read_stamped(row.value)[0] + 1, message._replace(why=why).encode()])
 
 
 def _waiting_turn(wait: Work) -> Message:

@@ -11,7 +11,6 @@ from quorate.chaos.virtual.cluster import run as run_for_hours
 from quorate.core.machine import commands
 from quorate.hosts.agents.health import revival
 from quorate.hosts.agents.reminders.delivery import Deliveries
-from quorate.hosts.model import failed_agents
 from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 
@@ -216,7 +215,10 @@ async def test_calls_wait_for_a_slow_activation_again_after_a_recovery():
             {"caller": "a", "connect_s": 20, "timeout": 10},
         ),
         (
-            (failed_agents, "end_pause", lambda _: commands.delete("another key")),
+            (
+                "quorate.hosts.agents.activation.activations.end_pause",
+                lambda _: commands.delete("another key"),
+            ),
             test_calls_wait_for_a_slow_activation_again_after_a_recovery,
             {},
         ),

@@ -207,6 +207,35 @@ async def test_a_retried_job_warns_if_its_id_is_forgotten(usage_log, delay_s, wa
         assert len(usage_log()) == (balance == 200)
 
 
+@pytest.mark.parametrize(
+    ("delay_s", "attempt_s", "wait_s", "warnings"),
+    [(4000, 0, 0, 0), (4000, 0, 4000, 1), (0, 4000, 0, 1)],
+)
+@pytest.mark.runner(run=run_for_hours)
+async def test_the_hour_of_a_job_begins_with_its_first_attempt(
+    usage_log, delay_s, attempt_s, wait_s, warnings
+):
+    async with VirtualCluster.local(1) as cluster:
+        account = await cluster.hosts["a"].agents.start(Account, "one")
+
+        async def refund(cents):
+            if not UNDONE:
+                await pause(attempt_s)
+                raise ConnectionError("the mail server is down")
+            await account.options(request_id=quorate.request_id.get()).add(cents)
+
+        queue = cluster.hosts["a"].queue("refunds", retry=1)
+        worker = asyncio.create_task(queue.work(refund))
+        job = await queue.put(100, delay=delay_s)
+        await asyncio.gather(job, return_exceptions=True)
+        await pause(wait_s)
+        UNDONE.append("the mail server is up")
+        await job.retry()
+        await job
+        worker.cancel()
+        assert len(usage_log()) == warnings
+
+
 async def test_an_id_with_other_arguments_warns(usage_log):
     async with one_on_b(Account) as (_, account):
         once = account.options(request_id="order-7")
@@ -267,6 +296,11 @@ async def test_leaving_a_stream_at_its_last_item_warns(usage_log, method, last, 
             ("quorate.hosts.agents.runs.journal.REQUEST_ID_KEPT_MS", 1 << 50),
             test_an_old_retried_run_warns,
             {"wait_s": 4000, "warnings": 1},
+        ),
+        (
+            ("quorate.core.machine.jobs.table.FIRST_ATTEMPT_VERSION", 99),
+            test_the_hour_of_a_job_begins_with_its_first_attempt,
+            {"delay_s": 4000, "attempt_s": 0, "wait_s": 4000, "warnings": 1},
         ),
         ((deduplication, "CHECKSUM_VERSION", 99), test_an_id_with_other_arguments_warns, {}),
         (

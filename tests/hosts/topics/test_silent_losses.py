@@ -104,7 +104,7 @@ def test_one_class_does_not_displace_the_dead_letters_of_another(monkeypatch, bu
         assert ["Page" in text for text in await deletions(host)] == [True]
 
     bug = bug if is_stored or not bug else "agents.messaging.dead_letters.owner_of"
-    with injected(monkeypatch, bug, lambda group, target: "all"):
+    with injected(monkeypatch, bug, lambda *_: "all"):
         on_host(scenario)
 
 
