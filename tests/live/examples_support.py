@@ -17,6 +17,11 @@ EXAMPLES = ROOT / "examples"
 MAX_WAIT_S = 300
 
 
+def assert_no_usage_warning(output):
+    """Check the output of a process, in which the name of the logger may be missing."""
+    assert "(logged once)" not in output, f"the program has caused a usage warning:\n{output}"
+
+
 @contextmanager
 def running(folder, *words, **environment):
     """A process of an example; killed at the end, whatever it does."""
@@ -35,7 +40,7 @@ def running(folder, *words, **environment):
             process.kill()
             process.wait()
         log.seek(0)
-        assert "(logged once)" not in log.read(), "the example has caused a usage warning"
+        assert_no_usage_warning(log.read())
 
 
 def wait_for(found, what):

@@ -13,7 +13,14 @@ import pytest
 
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses
-from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
+from tests.live.examples_support import (
+    EXAMPLES,
+    MAX_WAIT_S,
+    asked,
+    assert_no_usage_warning,
+    running,
+    wait_for,
+)
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -97,6 +104,7 @@ def test_flags_are_known_everywhere(tmp_path):
         check=False,
     )
     assert done.returncode == 0, done.stderr
+    assert_no_usage_warning(done.stderr)
     lines = done.stdout.splitlines()
     assert [line for line in lines if "users" in line] == [
         "0 of 1000 users see it",
@@ -130,3 +138,12 @@ def test_the_scheduler_sends_its_report_once_however_often_it_starts(tmp_path):
 
 def test_the_data_pipeline_has_its_results_after_a_kill_too(tmp_path):
     start_twice(tmp_path, "data_pipeline.py", "['a', 'b', 'c']")
+
+
+def test_a_usage_warning_of_an_example_is_noticed(tmp_path):
+    program = "from quorate.core.usage_warnings import warn_once; warn_once('subject', 'text')"
+    with (
+        pytest.raises(AssertionError, match="usage warning"),
+        running(tmp_path, "-c", program) as one,
+    ):
+        one.wait(MAX_WAIT_S)

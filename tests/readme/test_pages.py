@@ -19,6 +19,7 @@ import pytest
 
 from quorate.chaos.cli import arguments as chaos_arguments
 from quorate.hosts.cli.parser import build
+from tests.live.examples_support import assert_no_usage_warning
 from tests.readme import run_page
 from tests.readme.pages import PAGES, WALKTHROUGHS, blocks, commands, page_id
 from tests.readme.terminal import Terminal
@@ -80,7 +81,7 @@ def test_the_tests_of_a_page_pass(tmp_path: Path, page: Path) -> None:
     shop = "".join(block.text for block in parts if not (block.is_test or block.is_program))
     (tmp_path / "my_shop.py").write_text(shop, encoding="utf-8")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path)],
+        [sys.executable, "-m", "pytest", "-qrP", "-p", "no:cacheprovider", str(tmp_path)],
         cwd=tmp_path,
         env={**os.environ, "PYTHONPATH": os.pathsep.join((str(tmp_path), str(ROOT)))},
         capture_output=True,
@@ -89,6 +90,7 @@ def test_the_tests_of_a_page_pass(tmp_path: Path, page: Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+    assert_no_usage_warning(done.stdout)  # `-rP` shows the logs of the tests that pass
 
 
 def test_every_block_of_the_manual_is_of_a_kind_that_runs() -> None:

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from quorate.core.wire.port_allocator import free_addresses
+from tests.live.examples_support import assert_no_usage_warning
 from tests.readme.pages import WALKTHROUGHS, blocks, page_id
 
 pytestmark = pytest.mark.processes
@@ -68,3 +69,4 @@ def test_a_walkthrough_works_as_printed(page: Path, tmp_path: Path) -> None:
     if page.stem == "tutorial":
         assert re.search(r"\bleader a\b", shown), "the host that is killed must be the leader"
     assert "Traceback" not in shown + logs
+    assert_no_usage_warning(shown + logs)

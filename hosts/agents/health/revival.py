@@ -26,13 +26,13 @@ class Revival(LeaderTask):
         self._sources = sources
 
     async def _round(self) -> None:
-        parts, machine = self._parts, self._group.machine
+        machine = self._group.machine
         for row in machine.kv_rows(PAUSE_PREFIX, CRASHES):
             record = machine.agent(read_record(row.value).agent)
             if record and record.status == "failed":
-                cls = parts.classes.get(record.kind)
+                cls = self._parts.classes.get(record.kind)
                 if (cls and cls.cls.eager) or any(one.has_due(record) for one in self._sources):
                     with suppress(QuorateError):  # the next round looks at it again
                         check_pause_over(self._group, record)
-                        await parts.bindings.restart(record, TRIAL_WAIT_S)
+                        await self._parts.bindings.restart(record, TRIAL_WAIT_S)
             await asyncio.sleep(0)

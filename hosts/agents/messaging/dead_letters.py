@@ -190,9 +190,9 @@ class DeadLetters:
         """Return the dead letter with this ID, if this host keeps it in memory."""
         return [letters[id_] for letters in self._retryable.values() if id_ in letters]
 
-    def all(self) -> list[DeadLetter]:
+    def all(self) -> Iterable[DeadLetter]:
         """Return the dead letters, unsorted."""
-        return list(chain(self._kept, *map(dict.values, self._retryable.values())))
+        return chain(self._kept, *(letters.values() for letters in self._retryable.values()))
 
 
 def _size_of(letter: RetryableLetter) -> int:

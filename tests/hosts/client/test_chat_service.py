@@ -13,6 +13,7 @@ import quorate
 import quorate.ai
 from quorate.chaos.process.environment import child_environment
 from tests.hosts.client.cluster_support import AGAIN, PATIENT, hosts, ports, scenario
+from tests.live.examples_support import assert_no_usage_warning
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -40,7 +41,7 @@ class Helper(quorate.ai.Chat):
 
 
 @scenario
-async def test_a_page_reads_on_when_the_host_of_its_server_has_died() -> None:
+async def test_a_page_reads_on_when_the_host_of_its_server_has_died(capfd) -> None:
     async with hosts(3) as cluster, aiohttp.ClientSession() as http:
         cluster.hosts["c"].agents.register(Helper)
         server = await asyncio.create_subprocess_exec(
@@ -67,3 +68,4 @@ async def test_a_page_reads_on_when_the_host_of_its_server_has_died() -> None:
         async with quorate.connect(ports(cluster), **PATIENT) as client:
             fork = await client.agents.get(Helper, "chat:ann").fork("chat:bob")
             assert (await fork.history())[0].text == "Hello"
+    assert_no_usage_warning(capfd.readouterr().err)

@@ -9,7 +9,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from quorate.core.wire.port_allocator import free_addresses
-from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, asked, running, wait_for
+from tests.live.examples_support import (
+    EXAMPLES,
+    MAX_WAIT_S,
+    asked,
+    assert_no_usage_warning,
+    running,
+    wait_for,
+)
 from tests.tidy.source import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("sync programs")]
@@ -26,6 +33,7 @@ def said(folder, *words, **environment):
         command, cwd=folder, env=environment, capture_output=True, text=True, timeout=MAX_WAIT_S
     )
     assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
+    assert_no_usage_warning(done.stderr)
     return done.stdout
 
 

@@ -81,8 +81,9 @@ async def scenario(count):
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_every_shard_has_one_owner(count):
+def test_every_shard_has_one_owner(count, usage_log):
     run(scenario(count))
+    assert usage_log() == []
 
 
 def test_registering_only_once_is_caught(monkeypatch):
