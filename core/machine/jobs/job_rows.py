@@ -247,7 +247,7 @@ class JobRow(NamedTuple):
     def finished(self, rules: QueueRules, now_ms: int) -> JobRow:
         """Return the job as done, or as ready for its next stage."""
         accepted = [*self.accepted, self.token]
-        if self.stage + 1 < len(rules.stages):
+        if rules.stages and self.stage + 1 < len(rules.stages):
             return self.delayed(0, now_ms).reset()._replace(stage=self.stage + 1, accepted=accepted)
         row = list(self)  # see `taken`
         row[3:5] = "done", now_ms + int(rules.ttl_s * 1000)

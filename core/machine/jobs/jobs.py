@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from itertools import repeat
+from operator import itemgetter
 from typing import Any, Final
 
 from quorate.core import codec
@@ -70,6 +71,7 @@ MISSING_STAGES_MAX: Final = 100
 MISSING_STAGE_MS: Final = 45_000
 """How long health reports a missing stage. A job that waits for it comes up again sooner."""
 _NORMAL: Final = Options().priority
+_options_of: Final = itemgetter(2)
 _NO_RESULT: Final = codec.encode_value(None)
 _NEW_FIELDS: Final = tuple(JobRow(0, 0))[2:-1]
 
@@ -146,7 +148,8 @@ class JobApplier:
         at_us, rest = max(queue.last_us, now_ms * 1000 - 1), (*_NEW_FIELDS, revision)
         known: list[int] = []
         idle = self._idle_workers(queue, fills=bool(fills))
-        if len({Options(*options).priority if options else _NORMAL for _, _, options in jobs}) > 1:
+        given = [*map(_options_of, jobs)]
+        if any(given) and len({options[0] if options else _NORMAL for options in given}) > 1:
             idle.close()  # a take chooses among priorities, and offers go by position
         for position, (id_, value, options) in enumerate(jobs):
             if table.find(queue, id_) is not None:

@@ -271,9 +271,7 @@ class JobTable:
             if old.key and self.version() >= KEY_ORDER_VERSION:
                 queue.update_holder(encoded_id, old, new)
             # A job that succeeds at once, without an extension, skips all of this.
-            if new is not None and (
-                new.errors or new.deaths or new.status == old.status == "running"
-            ):
+            if new and (new.errors or new.deaths or new.status == old.status == "running"):
                 queue.failures_total += new.failures > old.failures
                 if new.status == "failed" != old.status:
                     self._fx.failed_jobs.append((queue.name, id_, old, new))
@@ -312,7 +310,7 @@ class JobTable:
             queue.depth += 1
             queue.touch(row).running += 1
             self.running[queue.name, id_] = row
-            self.index.add(job_rows.TAKEN + queue.prefix + encoded_id)
+            self.index.unsaved[job_rows.TAKEN + queue.prefix + encoded_id] = b"\1"
             return
         if status == "done":
             queue.done_total += 1
