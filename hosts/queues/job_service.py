@@ -433,7 +433,10 @@ class Jobs:
         }
         if row.key:
             view["key"] = row.key
-        if 0 < row.since_ms < self._group.time.now_ms() - REQUEST_ID_KEPT_MS:
+        if (
+            row.status != "done"
+            and 0 < row.since_ms < self._group.time.now_ms() - REQUEST_ID_KEPT_MS
+        ):
             view["is_old_retry"] = True
         if row.deaths:
             is_suspect = row.is_suspect(self._group.machine.jobs.rules(queue).of_stage(row.stage))

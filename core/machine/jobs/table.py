@@ -280,8 +280,10 @@ class JobTable:
                     and new.stage == old.stage
                     and self.version() >= FIRST_ATTEMPT_VERSION
                 ):
-                    began_ms = 0 if old.status == "waiting" else old.renewed_ms
-                    new = new._replace(since_ms=old.since_ms or began_ms)
+                    # A waiting job's `renewed_ms` may be that of an earlier stage.
+                    new = new._replace(
+                        since_ms=old.since_ms or (0 if old.status == "waiting" else old.renewed_ms)
+                    )
         if self._large.count and (new is None or value is not None):
             self._large.replace(_reference(inline), b"" if new is None else _reference(value))
         if new is None:
