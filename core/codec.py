@@ -317,7 +317,7 @@ _UNSET: Final = b"\x7a\0\0"
 _REORDERED: Final = b"\xbb\0\0\0\0"
 """Starts a map that is sorted in the form without details."""
 _MARK_TAG: Final = 6
-_find_unset = re.compile(_UNSET).search
+find_unset = re.compile(_UNSET).search
 find_reordered = re.compile(_REORDERED).search
 
 
@@ -366,14 +366,14 @@ def _load_marked(pieces: list[bytes], read: Callable[[Any, bool], Any]) -> Any:
 def decode_marked(data: bytes) -> Any:
     """Like `decode_value`, but return a `MarkedValue` if the value has unset fields."""
     plain = decode_value(data)
-    if _find_unset(data) and len(pieces := _split_at(_UNSET, data)) > 1:
+    if find_unset(data) and len(pieces := _split_at(_UNSET, data)) > 1:
         return MarkedValue(plain, data, partial(_load_marked, pieces, _read_unset_key))
     return plain
 
 
 def without_details(data: bytes) -> bytes:
     """Return the bytes that equal objects share, and that earlier releases wrote for them."""
-    if find_reordered(data) or _find_unset(data):
+    if find_reordered(data) or find_unset(data):
         with suppress(Exception):  # it is not an encoded value
             decode_value(data)
             pieces = _split_at(_REORDERED, data)

@@ -168,7 +168,10 @@ def _concurrent_view(newest_first: list[RegisterEntry], saw: Vector, merge: Merg
     top = living[0] if living else newest_first[0]
     version = Version(top.actor, top.seq, top.stamp)
     values = tuple(entry.value for entry in living if entry.value is not None)
-    distinct = tuple(dict.fromkeys(values))
+    by_content: dict[bytes, bytes] = {}
+    for data in values:
+        by_content.setdefault(codec.without_details(data), data)
+    distinct = tuple(by_content.values())
     stamp = newest_first[0].stamp
     value = top.value
     conflict = ""

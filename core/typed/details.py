@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
@@ -61,9 +62,11 @@ def with_details(
     if plain.__class__ is not dict:
         return result
     if isinstance(value := _without_root(value), dict):
-        keys = list(map(plain_key, value))  # pyright: ignore[reportUnknownArgumentType]
-        if keys != list(plain) and plain.keys() == set(keys):  # a serialiser may change the keys
-            return reordered({key: result[key] for key in keys})
+        keys = list(_by_plain_key(value, plain))
+        # A serialiser may change the keys, and `without_details` must be able to restore the order.
+        with suppress(TypeError):
+            if keys != list(plain) == sorted(keys):
+                return reordered({key: result[key] for key in keys})
     elif keeps_unset and (optional := _optional_fields(value.__class__)):
         explicit = value.__pydantic_fields_set__
         if unset := {key: mark for key, (name, mark) in optional.items() if name not in explicit}:
@@ -92,12 +95,21 @@ def _nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
     if not is_dict:
         parts = dict(enumerate(parts if isinstance(value, list | tuple | deque) else ()))
     elif isinstance(value, dict):
-        parts = dict(zip(map(plain_key, parts), parts.values(), strict=True))
+        parts = _by_plain_key(value, plain)
     else:
         names = attributes_by_key(value.__class__) or {}
         parts = {key: getattr(value, names.get(key, str(key)), None) for key in plain}
     items = plain.items() if is_dict else enumerate(plain)
     return [(key, parts.get(key), item) for key, item in items if item.__class__ in _NESTED]
+
+
+def _by_plain_key(mapping: Any, plain: Any) -> dict[Any, Any]:
+    """Return the items of a dict under the keys that they have in its plain form."""
+    with suppress(TypeError, ValueError):
+        items = dict(zip(map(plain_key, mapping), mapping.values(), strict=True))
+        if items.keys() <= plain.keys():
+            return items
+    return {str(key): item for key, item in mapping.items()}  # as in Pydantic's JSON form
 
 
 def _without_root(value: Any) -> Any:

@@ -83,8 +83,8 @@ class ClusterLink:
         self.own_loop = LoopGuard(self.loop, "this client")
         self.rng = fresh_random()
         self.connection: Connection | None = None
-        self.is_host_current = False
-        """Whether the latest host runs a release that supports command version 11."""
+        self.host_adapts_comparisons = False
+        """Whether the latest host sorts dicts for a group below `DICT_ORDER_VERSION`."""
         self.last_error = ""
         """Why there is no connection."""
         self.revision = 0
@@ -256,7 +256,8 @@ class ClusterLink:
 
     def _become_connected(self, connection: Connection) -> None:
         self.connection, self.last_error = connection, ""
-        self.is_host_current = "agents.restart" in (connection.calls or ())
+        # Release 0.4.0 added both.
+        self.host_adapts_comparisons = "agents.restart" in (connection.calls or ())
         if connection.is_new_group:
             self._change_group(connection)
         self._on_revision(connection.revision)

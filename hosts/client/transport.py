@@ -78,7 +78,7 @@ class RemoteTransport:
     def may_use(self, version: int) -> bool:
         # The host refuses a command that the group does not support. A comparison looks the same
         # in every version, however, so only a host of this release can be left to adapt it.
-        return version < commands.DICT_ORDER_VERSION or self.link.is_host_current
+        return version < commands.DICT_ORDER_VERSION or self.link.host_adapts_comparisons
 
     def seconds(self, timeout: float | None) -> float:
         return self.link.timeout_s if timeout is None else check_timeout(timeout)

@@ -14,11 +14,12 @@ CHARS_MAX: Final = 256
 _PRINTABLE: Final = frozenset((float, bool, UUID, datetime, date, Decimal))
 
 
-def checksum(args: tuple[Any, ...]) -> int:
+def checksum(args: tuple[Any, ...], *, sorts_keys: bool = False) -> int:
     """Return a positive number that equal arguments have in every process.
 
     It covers the first plain values, also inside lists, dicts, dataclasses and models. Its cost
-    does not depend on the size of the arguments, and it runs no user code.
+    does not depend on the size of the arguments, and it runs no user code. `sorts_keys` ignores
+    the order of dicts, at the cost of sorting them. Journals store the checksum without it.
     """
     values = list(args)
     parts: list[object] = []
@@ -31,7 +32,10 @@ def checksum(args: tuple[Any, ...]) -> int:
         elif kind in _PRINTABLE:
             parts.append(str(value))
         else:
-            values += islice(_members(value, kind), max(0, VALUES_MAX - len(values)))
+            members = _members(value, kind)
+            if sorts_keys and kind is dict:
+                members = map(value.get, sorted(value, key=repr))
+            values += islice(members, max(0, VALUES_MAX - len(values)))
     return crc32(repr(parts).encode()) or 1
 
 

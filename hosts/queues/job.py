@@ -75,7 +75,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
     Attributes:
         id: The ID of the job.
         status: "waiting", "running", "done" or "failed".
-        stage: The job's stage in a pipeline, counted from 0.
+        stage: The job's position in a pipeline, from 0. For a taken job, its finished stages.
 
     Example:
         ```python

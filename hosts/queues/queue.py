@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpac
 from quorate.core import tracing, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context
-from quorate.core.codec import without_details
+from quorate.core.codec import decode_value, show_value
 from quorate.core.errors import (
     NotFound,
     OutcomeUnknown,
@@ -232,8 +232,8 @@ class Queue(Generic[V]):
             has_input = view.get("status") != "done" and not view.get("stage")
             # A retry may compute another value, such as a timestamp, and rely on the ID to drop it.
             is_retry = repeated_handler.get() or is_repeated_step() or is_replaying()
-            is_same = without_details(view["data"]) == without_details(data)
-            if has_input and not is_same and not is_retry:
+            has_other_input = has_input and not is_retry and view["data"] != data
+            if has_other_input and show_value(view["data"], "a job") != decode_value(data):
                 warn_of_reused_id(f"queue {self.name!r}", view["id"])
             return Job(self._ref, view)
         try:

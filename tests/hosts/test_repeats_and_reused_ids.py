@@ -240,3 +240,32 @@ def test_an_update_that_forgets_its_result_is_reported(usage_log, place):
     on_hosts(scenario)
     [warning] = usage_log()
     assert "return the new value" in warning
+
+
+class Ledger(quorate.Agent):
+    async def balance(self, query=None):
+        return await self.state.get("balance", default=0)
+
+    @quorate.durable
+    async def audit(self):
+        await self.agents.get(Ledger, "other").options(retry=3).balance()
+        await quorate.sleep(UNLOADED_S)
+
+
+def test_equal_repeats_and_an_emptied_value_are_not_reported(usage_log):
+    def remove(items):
+        items.remove("tea")
+        return items or None
+
+    async def scenario(host):
+        host.agents.register(Ledger)
+        ledger = host.agents.get(Ledger, "ledger")
+        await (await host.runs.start(ledger.audit()))
+        for query in {"a": 1, "b": 2}, {"b": 2, "a": 1}:
+            await host.queue("q").put(query, request_id="job")
+            await ledger.options(request_id="call").balance(query)
+        await host.kv.put("cart", ["tea"])
+        await host.kv.update("cart", remove)
+
+    on_hosts(scenario)
+    assert not usage_log()

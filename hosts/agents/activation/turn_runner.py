@@ -306,11 +306,11 @@ async def run_method(
     is_checked = message.origin is None or turn.buffer is not None
     if is_checked and message.kind == "ask" and not is_simple(value):
         value = isolated_answer(value, f"agent {activation.name!r}, {message.method}")
+    if message.options and REPLAYED in message.options and turn.buffer and turn.buffer.has_writes:
+        warn_of_replay(f"a call of {message.method!r}, which writes state")
     if request_id is not None:
         activation.state.once().keep(request_id, value, turn, arguments)
     if turn.buffer is not None or turn.marks:
-        if REPLAYED in (message.options or ()) and turn.buffer and turn.buffer.has_writes:
-            warn_of_replay(f"a call of {message.method!r}, which writes state")
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
         is_busy = has_waited or activation.mailbox.queue
         has_joined = is_busy and await activation.sharing.join(turn)
@@ -324,7 +324,7 @@ async def run_method(
 def _check_request(activation: Activation, message: Message, first: Answer | None) -> int:
     """Warn if the caller's own request ID is misused, and return the checksum of the arguments."""
     assert message.options is not None
-    arguments = checksum((*message.args, *map(message.kwargs.get, sorted(message.kwargs))))
+    arguments = checksum((*message.args, message.kwargs), sorts_keys=True)
     if first is None:
         if work := message.options.get(OLD_RETRY):
             warn_of_old_retry(work, message.method)

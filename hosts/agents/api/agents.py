@@ -56,6 +56,7 @@ from quorate.hosts.agents.placement import requirements
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
+from quorate.hosts.model.failed_agents import end_pause, last_pause
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.names import check_name, home_of
 from quorate.hosts.model.start_spec import Spec, encode_meta, meta_of
@@ -659,6 +660,8 @@ class Agents(PublicApi):
             if record is None:
                 raise AgentNotFound(f"agent {name!r} does not exist")
             if is_failed := record.status == "failed":
+                if last_pause(self._group, record):  # its callers wait for it, as for a new agent
+                    await self._group.propose(end_pause(record.life), 64, left_s)
                 await self._bindings.restart(record, max(0.0, until - self._now()))
             return is_failed
 

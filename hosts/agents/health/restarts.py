@@ -275,7 +275,7 @@ class Restarts:
         is_supervised = failed_starts.is_supervised(self._group.machine, activation.record)
         if is_transient and not (needs_repair or is_supervised):
             pause = next_pause(self._group, activation.record)
-            outlook = "until a later call restarts it"
+            outlook = "until a later call or due work restarts it"
         else:
             pause = end_pause(activation.life)
             outlook = "and will not be restarted"

@@ -59,6 +59,7 @@ from quorate.hosts.user_code.value_validation import (
     RUN_ARGUMENTS,
     VALUE_BYTES_MAX,
     check_id,
+    replayable,
 )
 
 if TYPE_CHECKING:
@@ -166,7 +167,7 @@ class LocalRuns(Deliveries):
             turn = current_turn.get()
             min_version = int(((turn and turn.message.options) or {}).get(MIN_VERSION, 0))
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
-        body = arguments = encode_call(args, kwargs, method)
+        body = arguments = replayable(group, encode_call(args, kwargs, method))
         if is_large := len(body) > VALUE_BYTES_MAX:
             began = group.clock.monotonic()
             body = await group.large.upload(body, timeout)

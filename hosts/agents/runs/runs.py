@@ -39,7 +39,7 @@ from quorate.hosts.agents.runs.sliced_pages import DeferredPages, read_at_once
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.user_code.value_validation import check_id, check_size
+from quorate.hosts.user_code.value_validation import check_id, check_size, replayable
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
@@ -266,7 +266,7 @@ class Runs(PublicApi):
         """
         taken = _taken(call, "runs.schedule()", misplaced, starts=False)
         check_schedule_name(name)
-        body = encode_call(taken.args, taken.kwargs, taken.method)
+        body = replayable(self._group, encode_call(taken.args, taken.kwargs, taken.method))
         check_size(body, f"the call of schedule {name!r}", BODY_BYTES_MAX)
         row = ScheduleRow(
             taken.agent,

@@ -54,7 +54,7 @@ from quorate.hosts.user_code.call_user_code import (
 )
 from quorate.hosts.user_code.event_loop_affinity import needs_loop
 from quorate.hosts.user_code.failures import as_agent_error, trace_of
-from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded, replayable
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -390,7 +390,8 @@ class StepRunner:
                 await voice.finish()
             what = f"step {name!r}"
             check_result(job.reader, value, what)
-            data, job.note = encoded(value, what), note_of(value)
+            data = replayable(self._activation.host.context.group, encoded(value, what))
+            job.note = note_of(value)
             if len(data) > VALUE_BYTES_MAX:
                 self._journal.admit_large(name, len(data))
             return data

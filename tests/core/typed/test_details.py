@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import timedelta
+from pathlib import PurePosixPath
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -131,6 +133,23 @@ def test_equal_objects_are_one_element(order_by):
     query, turned = Query(order_by), Query(dict(reversed(order_by.items())))
     released = codec.recode(typed.as_plain(query))
     assert element_bytes(query, 1000, "") == element_bytes(turned, 1000, "") == released
+
+
+class Routes(pydantic.BaseModel):
+    by_path: dict[PurePosixPath, Address] = {}
+    by_port: dict[int, str] = {}
+    by_age: dict[timedelta, int] = {}
+
+
+def test_keys_that_have_only_a_json_form():
+    paths = {PurePosixPath(name): Address(city=name) for name in "ba"}
+    check_round_trip(Routes(by_path=paths, by_port={80: "web", 22: "shell"}))
+
+
+def test_keys_that_sort_differently_in_the_plain_form_have_the_released_digest():
+    routes = Routes(by_age={timedelta(days): days for days in (10, 2, 3)})
+    released = codec.recode(typed.as_plain(routes))
+    assert codec.without_details(codec.encode_value(routes, keeps_unset=True)) == released
 
 
 def test_a_field_that_the_reader_requires_is_set():

@@ -142,6 +142,14 @@ async def test_only_an_operator_restarts_after_a_permanent_failure(error):
             await agents.restart("nobody")
 
 
+async def test_callers_wait_for_a_slow_activation_after_an_operators_restart(monkeypatch):
+    async with one_on_b(Account) as (cluster, account):
+        await fail(account, ConnectionError("down"))
+        monkeypatch.setattr(Account, "on_activate", lambda self: pause(3))
+        assert await cluster.hosts["a"].agents.restart("one")
+        assert await account.add(0) == 500
+
+
 # --- runs without their agent ---------------------------------------------------------------------
 
 

@@ -12,6 +12,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import txn
 from quorate.core.machine import commands, compares
 from tests.core.typed.test_details import Address, Change, Query, assert_ordinary, details
+from tests.hosts.agents.runs.hosts import pause
 
 CHANGE = Change(homes=[Address(scores={"b": 1, "a": 2})], anything={"y": 1, "x": 2})
 
@@ -153,6 +154,38 @@ def test_a_replay_after_a_restart_has_the_details():
             await host.runs.get(started.id).send("change", CHANGE)
             results = await editor.options(request_id=started.id, timeout=60).workflow(CHANGE)
             assert list(map(details, results)) == [details(CHANGE)] * 6
+
+    run(main())
+
+
+def test_a_journal_has_no_unset_fields_while_an_old_host_may_replay_it():
+    async def main() -> None:
+        Editor.notes = asyncio.Queue()
+        async with VirtualCluster.local(1, command_version_max=10) as cluster:
+            host = cluster.hosts["a"]
+            host.agents.register(Editor)
+            started = await host.runs.start(host.agents.get(Editor, "e").workflow(CHANGE))
+            await started.send("change", CHANGE)
+            for change in await started:
+                assert change.model_fields_set == set(Change.model_fields)
+
+    run(main())
+
+
+def test_equal_concurrent_objects_are_not_siblings():
+    async def main() -> None:
+        async with VirtualCluster.local(2) as cluster:
+            stores = [host.store("s", resolver="siblings") for host in cluster.hosts.values()]
+            for store in stores:
+                await store.put("opened", True, consistency="strong")
+            for key, other in ("same", {"y": 2, "x": 1}), ("other", {"y": 3, "x": 1}):
+                await asyncio.gather(
+                    stores[0].put(key, Query({"x": 1, "y": 2})), stores[1].put(key, Query(other))
+                )
+            await pause(5)
+            for store in stores:
+                assert await store.get("same", type=Query) == Query({"x": 1, "y": 2})
+                assert len(await store.siblings("other")) == 2
 
     run(main())
 

@@ -124,7 +124,10 @@ async def test_an_agent_that_breaks_too_often_is_failed(harness: FakeCluster, /)
     assert len(ups()) == 6  # and five restarts
     record = harness.b.group.machine.agent("x")
     assert record is not None and record.status == "failed"
-    assert "until a later call restarts it: ValueError: a leg came off" in harness.a.problems[0]
+    assert (
+        "until a later call or due work restarts it: ValueError: a leg came off"
+        in harness.a.problems[0]
+    )
     with pytest.raises(StartFailed):
         harness.a.activate("x")
 
