@@ -35,7 +35,8 @@ from quorate.hosts.membership.client_redirect import ClientRedirector
 from quorate.hosts.membership.work_handover import WorkHandOver
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
-from quorate.hosts.stores.handover import HandOver
+from quorate.hosts.stores.handover import HandOver, wait_for_share
+from quorate.hosts.stores.replica_coverage import POLL_S
 
 CHANGE = "change_members"
 TRANSFER = "transfer"
@@ -110,7 +111,8 @@ class Members(PublicApi):
         """Add a host to the cluster.
 
         Start the new host with `join=True`; it needs no `peers`. A new voter first receives the log
-        without voting, and the call returns once it has caught up and can vote.
+        without voting, and the call returns once it has caught up and can vote. It also waits for
+        the voter's share of the stores and of agents' state, but for at most half of the time left.
 
         Args:
             host_id: The ID of the new host.
@@ -159,6 +161,9 @@ class Members(PublicApi):
             if request_id is not None:
                 left_s = max(0.0, until - asyncio.get_running_loop().time())
                 await once.first(thing, request_id, True, left_s)
+            if role == "voter":
+                left_s = until - asyncio.get_running_loop().time()
+                await wait_for_share(self._runtime, host_id, left_s / 2)
             return member
 
         seconds = CHANGE_TIMEOUT_S if timeout is None else timeout
@@ -428,7 +433,16 @@ class Members(PublicApi):
         what = f"host {host_id!r} has not become a {role} yet; it will once it has caught up"
         if role == "voter":
             what += f". {address_hint(host_id)}"
-        return await self._seen(found, timeout_s, what)
+        now, node = asyncio.get_running_loop().time, self._runtime.raft.node
+        until = now() + timeout_s
+        while True:
+            member = await self._seen(found, until - now(), what)
+            # The role is visible from the moment when the leader appends it, and may yet be lost.
+            if member in node.journal.configuration_at(node.commit_index)[1].members:
+                return member
+            if now() >= until:
+                raise Unavailable(what, outcome="applied")
+            await asyncio.sleep(POLL_S)
 
     async def _seen(self, check: Callable[[], T | None], timeout_s: float, what: str) -> T:
         """Wait until a completed change is visible here. A timeout has the outcome "applied"."""

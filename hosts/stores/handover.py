@@ -1,7 +1,8 @@
-"""Passes on the store data that only one host has, before that host is removed or stops."""
+"""Passes store data to a new member, and away from a host that is removed or stops."""
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 from quorate.core.clock import NO_TIMER
@@ -9,7 +10,7 @@ from quorate.core.errors import QuorateError, Timeout, UsageError
 from quorate.core.group.rpc import Reply, answer
 from quorate.hosts.model.departure import Phase
 from quorate.hosts.runtime.runtime import Runtime
-from quorate.hosts.stores.replica_coverage import find_shortage
+from quorate.hosts.stores.replica_coverage import POLL_S, find_shortage
 
 HAND_OVER = "store.hand_over"
 DRAIN_RATIO = 0.8
@@ -39,6 +40,21 @@ async def hand_over_stores(runtime: Runtime) -> None:
             f"this host is stopping although {short.what}. That data is unavailable until this "
             "host returns, so keep its data folder"
         )
+
+
+async def wait_for_share(runtime: Runtime, host_id: str, timeout_s: float) -> None:
+    """Wait until a new member has its share of the keys, for at most `timeout_s`.
+
+    Until then, the keys and the state of agents depend on their former owners.
+    """
+    stores, until = runtime.stores, runtime.clock.monotonic() + timeout_s
+    stores.refresh()
+    while stores.is_open and runtime.clock.monotonic() < until:
+        ring, others = stores.replica.ring, runtime.configuration.ids - {runtime.host_id}
+        has_moved = ring is not None and ring.before is None and host_id in ring.hosts
+        if has_moved or not all(map(runtime.mesh.is_up, others)):  # a move waits for every member
+            return
+        await asyncio.sleep(POLL_S)
 
 
 class HandOver:

@@ -8,12 +8,15 @@ import quorate
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
 from quorate.core.old_releases import Unsupported
 from quorate.hosts.health import collect
+from quorate.hosts.membership import members
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import on_cluster
 
 pytestmark = [pytest.mark.sockets, pytest.mark.runner(5, run=on_cluster)]
 
 KEYS = [f"key:{number}" for number in range(40)]
+SHORT_S = 0.9
+"""Too short for `members.add` to wait until the keys have moved."""
 
 
 async def reasons(host, host_id):
@@ -33,11 +36,11 @@ def warnings(host):
     return [text for text in host.stores.problems if "is stopping although" in text]
 
 
-async def grow(cluster):
+async def grow(cluster, **options):
     for name in "bc":
         host = cluster.hosts[name] = cluster.make(name, join=True)
         await host.start()
-        await cluster.hosts["a"].members.add(name, host.address)
+        await cluster.hosts["a"].members.add(name, host.address, **options)
 
 
 @pytest.mark.parametrize(("count", "spare"), [(1, 0), (3, 1), (5, 2)])
@@ -130,13 +133,64 @@ def test_hosts_without_health_reports_count(monkeypatch):
 async def test_the_first_host_passes_its_keys_to_new_members_before_it_stops(cluster, /):
     first = cluster.hosts["a"]
     await fill(first)
-    await grow(cluster)
+    await grow(cluster, timeout=SHORT_S)
     answer = await first.ok_to_stop(timeout=0.05)
     assert "keys_moving" in [problem.kind for problem in answer.problems]
     await cluster.stop_host("a")
     store = cluster.hosts["c"].store("notes")
     assert [await store.get(key) for key in KEYS] == KEYS
     assert not warnings(first)
+
+
+class Tally(quorate.Agent):
+    consistency = "strong"
+
+    async def add(self):
+        await self.state.put("count", count := await self.state.get("count", default=0) + 1)
+        return count
+
+
+async def crash_after_growing(cluster):
+    first = cluster.hosts["a"]
+    first.agents.register(Tally)
+    await first.agents.get(Tally, "tally").add()
+    await fill(first)
+    await grow(cluster)
+    await cluster.kill("a")
+    survivor = cluster.hosts["c"]
+    survivor.agents.register(Tally)
+    assert await survivor.agents.get(Tally, "tally").options(retry=10, timeout=30).add() == 2
+    assert [await survivor.store("notes").get(key) for key in KEYS] == KEYS
+
+
+def test_the_first_host_may_crash_as_soon_as_two_voters_are_added():
+    on_cluster(crash_after_growing, 1)
+
+
+@pytest.mark.parametrize("role", ["voter", "learner"])
+@pytest.mark.runner(1, run=on_cluster)
+async def test_a_new_voter_counts_as_soon_as_the_call_returns(cluster, /, role):
+    await grow(cluster, role=role)
+    for name in "bc" if role == "learner" else "":
+        await cluster.hosts["a"].members.promote(name)
+    await cluster.kill("a")
+    await cluster.hosts["c"].kv.put("key", 1, timeout=10)
+
+
+def test_an_addition_that_does_not_wait_for_the_keys_is_caught(monkeypatch):
+    monkeypatch.setattr(members, "wait_for_share", lambda *args: pause(0))
+    with pytest.raises(quorate.Timeout, match="no host for agent"):
+        on_cluster(crash_after_growing, 1)
+
+
+async def test_an_addition_does_not_wait_for_a_blocked_move(cluster, /):
+    now = asyncio.get_running_loop().time
+    await fill(cluster.hosts["a"])
+    await cluster.kill("c")
+    await pause(3)
+    joiner, began = await cluster.restart("x", join=True), now()
+    await cluster.hosts["a"].members.add("x", joiner.address, timeout=60)
+    assert now() - began < 2
 
 
 @pytest.mark.runner(3, run=on_cluster)
@@ -202,7 +256,7 @@ def test_a_stop_waits_while_a_long_move_advances(monkeypatch):
         first, now = cluster.hosts["a"], asyncio.get_running_loop().time
         for key in KEYS:
             await first.store("notes").put(key, bytes(200_000))
-        await grow(cluster)
+        await grow(cluster, timeout=SHORT_S)
         began = now()
         await cluster.stop_host("a")
         assert now() - began > 5
