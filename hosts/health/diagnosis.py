@@ -666,7 +666,7 @@ def _of_agents(found: Findings) -> Iterator[DetectedProblem]:
         )
         yield DetectedProblem("agents_unplaced", [], what, remedy)
     if agents.get("failed"):
-        what = f"{_count(agents['failed'], 'agent')} crashed too often to be restarted"
+        what = f"{_count(agents['failed'], 'agent')} crashed or failed to activate too often"
         names = ", ".join(map(repr, agents["failed_names"]))
         more = " and others" if agents["failed"] > len(agents["failed_names"]) else ""
         remedy = (

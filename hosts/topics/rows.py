@@ -115,7 +115,8 @@ class Row(NamedTuple):
         what = f"topic {self.topic!r}, message {self.subject!r}"
         value = codec.read_value(self.value, what)
         if kind is not None:
-            value = typed.read(value, kind, what)
+            marked = codec.decode_marked(self.value) if codec.find_unset(self.value) else value
+            value = typed.read(marked, kind, what)
         correlation_id = (self.carried or {}).get("c", "")
         about = (self.topic, self.id, self.at_ms / 1000, self.host)
         return Message(self.subject, value, correlation_id, *about, self.carried)
@@ -181,8 +182,8 @@ def unique_of(run: str, number: int) -> str:
 
 def encode_value(topic: str, value: Any, kind: type[Any] | None) -> bytes:
     """Validate and encode a message's value. Raises `UsageError` or a subclass."""
-    data = codec.encode_value(value)
-    if len(data) > VALUE_BYTES_MAX:
+    data = codec.encode_value(value, keeps_unset=True)
+    if len(data) > VALUE_BYTES_MAX and len(data := codec.without_details(data)) > VALUE_BYTES_MAX:
         raise LimitExceeded(
             f"topic {topic!r}: the value has {len(data)} bytes; the limit is {VALUE_BYTES_MAX}"
         )

@@ -140,6 +140,11 @@ class JobRow(NamedTuple):
         is_new = self.status == "waiting" and not self.accepted and not self.failures
         return self.expires_ms if is_new else 0
 
+    @property
+    def is_misplaced(self) -> bool:
+        """Whether the job is delayed by `misplaced`. A job that was declined has a `ttl_ms`."""
+        return bool(self.stage_names and self.declines and self.due_ms and not self.ttl_ms)
+
     def at(self, revision: int) -> JobRow:
         return make_row(self[:-1] + (revision,))  # noqa: RUF005  (unpacking is slower)
 
@@ -239,7 +244,7 @@ class JobRow(NamedTuple):
 
     def misplaced(self, now_ms: int) -> JobRow:
         """Return the job as waiting for another taker, which is not an attempt."""
-        row = self._replace(declines=min(self.declines + 1, DECLINES_MAX // 2))
+        row = self._replace(declines=min(self.declines + 1, DECLINES_MAX // 2), ttl_ms=0)
         if not self.declines:  # a backlog that moves once keeps its order
             return row
         return row._backed_off(self.declines, DECLINED_FIRST_S, MISPLACED_MAX_S, now_ms)
@@ -289,6 +294,8 @@ RECORD: Final = b"j"
 """job"""
 GROUP: Final = b"k"
 """place, stage, key digest: the counts of the jobs with one key."""
+MISPLACED: Final = b"m"
+"""place, stage, time of the put, ID: the jobs that are delayed because a taker lacks the stage."""
 RING: Final = b"n"
 """place, stage, priority, turn, key digest: the keys that have a job to take."""
 RULES: Final = b"o"

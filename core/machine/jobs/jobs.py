@@ -51,7 +51,7 @@ from quorate.core.machine.jobs.job_rows import (
 )
 from quorate.core.machine.jobs.queue import Queue, ResultBatch, Waiter
 from quorate.core.machine.jobs.stage_names import LISTS_MAX, names_of, placed
-from quorate.core.machine.jobs.table import JobTable, StoredJob, refundable_prefix
+from quorate.core.machine.jobs.table import JobTable, StoredJob, misplaced_prefix, refundable_prefix
 from quorate.core.machine.jobs.timers import DueJobs
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.limits import JOBS_SWEPT_MAX
@@ -65,6 +65,7 @@ UNCOUNTED_RESULT_BYTES_MAX: Final = 2048
 """A result with more bytes of IDs counts towards the limit of its session."""
 OFFER_TRIES_MIN: Final = 3
 """A crash before an offer is confirmed counts only with the next, which must not be the last."""
+JOBS_RECALLED_MAX: Final = 64
 MOVES_UNREPORTED_MAX: Final = 6
 """Health reports a job that old and new workers have passed to each other more often."""
 MISSING_STAGES_MAX: Final = 100
@@ -282,6 +283,8 @@ class JobApplier:
             return []
         if take.id:
             return [take.id] if job and self._take_named(queue, job, take, now_ms) else []
+        if take.stage_names and take.count:
+            self._recall(queue, take)
         stage = queue.stage(take.stage)
         taken: list[str] = []
         missed = 0
@@ -307,6 +310,21 @@ class JobApplier:
             waiter = Waiter(take.count - len(taken), self._fx.revision, host, *terms)
             stage.wait(take.waiter, waiter, is_overdue=take.mode == OVERDUE)
         return taken
+
+    def _recall(self, queue: Queue, take: Take) -> None:
+        """End the delay of the first misplaced jobs, if this taker can continue them.
+
+        Otherwise the workers that lack their stage could delay them again and again.
+        """
+        table, prefix, wanted = self._table, misplaced_prefix(queue, take.stage), take.count
+        for key in table.index.keys(prefix, limit=JOBS_RECALLED_MAX):
+            job = table.find(queue, id_ := key[len(prefix) + 8 :].decode())
+            assert job is not None
+            new = placed(job[0], take.stage_names, queue.named)
+            if not (wanted and new and new.stage == take.stage):
+                return
+            wanted -= new.status != "done"
+            table.write(queue, id_, job, job[0]._replace(due_ms=0).at(self._fx.revision))
 
     def _end_offer(self, queue: Queue, take: Take, now_ms: int) -> None:
         """Confirm the jobs on offer to a waiter if it has received them, or else release them."""
@@ -355,6 +373,7 @@ class JobApplier:
         awaited = queue.name, dict(enumerate(names_of(*row.stage_names))).get(row.stage, row.stage)
         new = placed(row, take.stage_names, queue.named)
         if new and new.status == "done":
+            missing.pop(awaited, None)
             new = row.finished(queue.rules._replace(stages=()), now_ms)
         elif new and new.stage == take.stage:
             missing.pop(awaited, None)

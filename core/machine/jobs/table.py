@@ -326,6 +326,8 @@ class JobTable:
             queue.depth += 1
             if not row.due_ms:
                 queue.add_ready(encoded_id, row)
+            elif row.is_misplaced:
+                self.index.add(_misplaced_key(queue, encoded_id, row))
         if (row.due_ms or row.expires_ms) and (due_ms := _due_ms(row)):
             self.due.add(due_ms.to_bytes(8) + queue.prefix + encoded_id)
         if row.taker and row.refunded():
@@ -348,6 +350,8 @@ class JobTable:
             queue.depth -= 1
             if not row.due_ms:
                 queue.remove_ready(encoded_id, row)
+            elif row.is_misplaced:
+                self.index.remove(_misplaced_key(queue, encoded_id, row))
         if (row.due_ms or row.expires_ms) and (due_ms := _due_ms(row)):
             self.due.remove(due_ms.to_bytes(8) + queue.prefix + encoded_id)
         if row.taker and row.refunded():
@@ -356,6 +360,14 @@ class JobTable:
 
 def refundable_prefix(queue: Queue, taker: int) -> bytes:
     return job_rows.REFUNDABLE + queue.prefix + taker.to_bytes(8)
+
+
+def misplaced_prefix(queue: Queue, stage: int) -> bytes:
+    return job_rows.MISPLACED + queue.prefix + bytes((stage,))
+
+
+def _misplaced_key(queue: Queue, encoded_id: bytes, row: JobRow) -> bytes:
+    return misplaced_prefix(queue, row.stage) + row.at_us.to_bytes(8) + encoded_id
 
 
 def _reference(value: bytes | None) -> bytes:

@@ -37,7 +37,7 @@ async def publish(
         await past.ready(call.left_s)
     options: Any = {**how, **call.change(id_), "session": past}
     with tracing.resumed(carried, ""):
-        receipt = await _topic(call, where).publish(subject, codec.decode_value(data), **options)
+        receipt = await _topic(call, where).publish(subject, codec.decode_marked(data), **options)
     covering = b""
     with suppress(Unavailable):  # No session was ever used in this cluster.
         covering = receipt.token

@@ -186,6 +186,10 @@ class DeadLetters:
             self._failures.dead_letters_deleted(owner, self._group.clock.monotonic())
         return id_
 
+    @property
+    def retryable_count(self) -> int:
+        return sum(map(len, self._retryable.values()))
+
     def with_id(self, id_: str) -> list[DeadLetter]:
         """Return the dead letter with this ID, if this host keeps it in memory."""
         return [letters[id_] for letters in self._retryable.values() if id_ in letters]

@@ -414,6 +414,11 @@ class GuaranteedSender:
                 f"the host stopped with {self._waiting} unacknowledged tells, which may be lost "
                 f"(to agents such as {targets}); only a turn's exactly_once tells outlive a host"
             )
+        if not self._stopped and (count := self._dead_letters.retryable_count):
+            self._context.on_problem(
+                f"the host stopped with {count} dead letters that only it kept, which are lost; "
+                "retry such letters before you stop a host"
+            )
         self._stopped = True
         self._tasks.cancel()
 

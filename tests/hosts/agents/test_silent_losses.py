@@ -42,6 +42,9 @@ class Account(quorate.Agent):
         if OUTAGE:
             raise OUTAGE[0]
 
+    async def check(self):
+        await self.on_activate()
+
     async def add(self, cents):
         balance = await self.state.get("balance", default=0) + cents
         await self.state.put("balance", balance)
@@ -148,6 +151,22 @@ async def test_callers_wait_for_a_slow_activation_after_an_operators_restart(mon
         monkeypatch.setattr(Account, "on_activate", lambda self: pause(3))
         assert await cluster.hosts["a"].agents.restart("one")
         assert await account.add(0) == 500
+
+
+@pytest.mark.parametrize("is_retried", [False, True])
+async def test_a_host_reports_the_dead_letters_that_its_stop_discards(is_retried, caplog):
+    async with one_on_b(Account) as (cluster, account):
+        host = cluster.hosts["a"]
+        await account.check()
+        OUTAGE.append(ValueError("a bug"))
+        account.options(delivery="at_least_once", retry=1).tell.check()
+        await pause(30)
+        [letter] = host.agents.dead_letters()
+        if is_retried:
+            OUTAGE.clear()
+            await letter.retry()
+        await cluster.stop_host("a")
+        assert ("1 dead letters" in caplog.text) != is_retried
 
 
 # --- runs without their agent ---------------------------------------------------------------------

@@ -120,8 +120,17 @@ async def results_of_jobs(caller) -> list[Change]:
     return results
 
 
+async def results_of_topics(caller) -> list[Change]:
+    name = f"changes-{id(caller)}"
+    topic = caller.topic(name, type=Change)
+    await topic.publish("a", CHANGE, consistency="strong")
+    assert_ordinary((await anext(caller.topic(name).watch(after=0))).value)
+    return [(await anext(topic.watch(after=0))).value]
+
+
 async def check_routes(caller) -> None:
     results = await results_of_calls(caller) + await results_of_jobs(caller)
+    results += await results_of_topics(caller)
     assert results == [CHANGE] * len(results)
     assert list(map(details, results)) == [details(CHANGE)] * len(results)
 

@@ -105,6 +105,42 @@ def test_a_job_whose_stage_is_gone_waits_for_an_old_worker(new):
     assert len(reported) == 1 and "stage 'b'" in reported[0]
 
 
+async def old_worker_beside_new_ones(new_workers):
+    """Jobs wait for a removed stage. Then an old worker starts, and more jobs arrive."""
+    calls = []
+    async with VirtualCluster.local(3) as cluster:
+        a, b, _ = cluster.hosts.values()
+        workers = work(a, stages("abc", calls))
+        await pause(1)
+        await stop(workers)
+        workers = work(a, stages("abc", calls), [0])
+        waiting = [await a.queue("p").put(n, request_id=f"{n:02}") for n in range(40)]
+        await pause(2)
+        await stop(workers)
+        workers = [worker for _ in range(new_workers) for worker in work(a, stages("ac", calls))]
+        await pause(60)
+        workers += work(b, stages("abc", calls, 0.02))
+        async with asyncio.timeout(10):
+            await asyncio.gather(*waiting)
+            pipeline = b.pipeline("p", *stages("abc", calls))
+            await asyncio.gather(*[await pipeline.put(n, request_id=str(n)) for n in range(40, 80)])
+        await stop(workers)
+    for n in range(80):
+        ran = "".join(call[0] for call in calls if call[2:4] == f"{n:02}")
+        assert ran == "abc" or (ran == "ac" and n >= 40)
+
+
+@pytest.mark.parametrize("new_workers", [1, 3])
+def test_new_workers_do_not_keep_jobs_from_an_old_worker(new_workers):
+    run(old_worker_beside_new_ones(new_workers))
+
+
+def test_jobs_that_stay_delayed_for_an_old_worker_are_caught(monkeypatch):
+    monkeypatch.setattr(JobRow, "is_misplaced", False)
+    with pytest.raises(TimeoutError):
+        run(old_worker_beside_new_ones(1))
+
+
 def test_the_position_decides_below_the_command_version():
     deployed, _, _ = run(deploy("abc", 1, "xabc", command_version_max=STAGE_NAMES_VERSION - 1))
     assert deployed == ["a 7/1", "b 7/2", "c 7/3"]
