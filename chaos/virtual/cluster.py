@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextvars import Context
 from functools import partial
@@ -24,6 +25,7 @@ from quorate.chaos.virtual.processes import HostProcess, Processes
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.task_cleanup import GeneratorTracker
 from quorate.chaos.virtual.time import MachineClock, Process
+from quorate.chaos.virtual.time_skip import skip_of
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, UsageError
 from quorate.hosts.host import Host
@@ -99,7 +101,8 @@ class SharedLoop(IncarnationLoop):
         # A cancelled handle forgets its callback, which must not stay alive until `when`.
         timer: Any = handle
         incarnation = self._incarnation_of(callback)
-        incarnation.call_later(delay_s, lambda: self.processes.run(handle, timer._callback))
+        event = incarnation.call_later(delay_s, lambda: self.processes.run(handle, timer._callback))
+        event.skip, event.is_cancelled = skip_of(sys._getframe(1)), handle.cancelled  # pyright: ignore[reportPrivateUsage]
         return handle
 
     def _incarnation_of(self, callback: Act) -> Process:

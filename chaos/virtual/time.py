@@ -8,7 +8,10 @@ events of a killed host never run. No real clock or randomness is used.
 from __future__ import annotations
 
 import heapq
+import math
+import sys
 from collections.abc import Callable
+from enum import Enum, auto
 from functools import partial
 
 Act = Callable[[], object]
@@ -19,14 +22,38 @@ TURN_COST_S = 20e-6
 EPOCH_S = 1.7e9
 """The wall clock time at the start of a simulation."""
 
+APPLICATION_CLOCKS = frozenset(
+    f"quorate.{module}"
+    for module in """
+    chaos.virtual.loop chaos.virtual.stdlib_patches chaos.virtual.time consistency.versions.hlc
+    core.group.cluster_time core.group.request_id_expiry core.group.time_keeper
+    hosts.agents.reminders.timers hosts.agents.runs.execution hosts.agents.runs.replay.scheduler
+    hosts.agents.runs.replay.sequencer hosts.agents.runs.waits hosts.topics.background
+    """.split()  # noqa: SIM905
+)
+"""The modules whose monotonic clock counts skipped time. They share no reading with the others."""
+
+
+class Skip(Enum):
+    """What a skip of time does about a timer; see `time_skip.py`."""
+
+    IGNORES = auto()
+    HASTENS = auto()
+    """The timer counts the skipped time, and may fire late."""
+    STOPS = auto()
+    """The timer counts the skipped time, and the skip stops for it."""
+
 
 class Event:
     """A scheduled call, which is also its timer handle."""
 
-    __slots__ = ("act",)
+    __slots__ = ("act", "is_cancelled", "skip")
 
     def __init__(self, act: Act) -> None:
         self.act: Act | None = act
+        self.skip = Skip.IGNORES
+        self.is_cancelled: Callable[[], bool] = bool
+        """Whether the loop's own handle was cancelled."""
 
     def cancel(self) -> None:
         self.act = None
@@ -37,6 +64,8 @@ class EventQueue:
 
     def __init__(self) -> None:
         self.now = 0.0
+        self.skipped_s = 0.0
+        """The time that has passed for the application alone."""
         self.count = 0
         self._heap: list[tuple[float, int, Event]] = []
         self._order = 0
@@ -52,6 +81,23 @@ class EventQueue:
     def work(self, seconds: float) -> None:
         """Make the current event take `seconds`, which delays any events due meanwhile."""
         self.now += seconds
+
+    def next_stop_s(self) -> float:
+        """Return the seconds until the next timer that stops a skip."""
+        times = (
+            at
+            for at, _, event in self._heap
+            if event.skip is Skip.STOPS and not event.is_cancelled()
+        )
+        return min(times, default=math.inf) - self.now
+
+    def skip(self, seconds: float) -> None:
+        """Let time pass for the application alone."""
+        self.skipped_s += seconds
+        self._heap[:] = sorted(
+            (at - seconds * (event.skip is not Skip.IGNORES), order, event)
+            for at, order, event in self._heap
+        )
 
     def run_until(self, end: float, done: Callable[[], bool] | None = None) -> None:
         """Run events until time `end`, or until `done()` is true after an event."""
@@ -85,7 +131,11 @@ class Incarnation:
     # --- the clock ------------------------------------------------------------------------------
 
     def monotonic(self) -> float:
-        return self._offset_s + self._queue.now * self._rate
+        queue = self._queue
+        now = self._offset_s + queue.now * self._rate
+        if queue.skipped_s and sys._getframe(1).f_globals["__name__"] in APPLICATION_CLOCKS:  # pyright: ignore[reportPrivateUsage]
+            return now + queue.skipped_s
+        return now
 
     def wall(self) -> float:
         return EPOCH_S + self.monotonic()
@@ -134,7 +184,7 @@ class MachineClock:
         self._skew_of_birth_s = skew_s
 
     def wall(self) -> float:
-        return EPOCH_S + self._queue.now * self.rate + self.skew_s
+        return EPOCH_S + self._queue.now * self.rate + self._queue.skipped_s + self.skew_s
 
     def jump(self, seconds: float) -> None:
         """Shift the wall clock by `seconds`."""
