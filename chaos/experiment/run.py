@@ -114,7 +114,7 @@ class ExperimentRun(Run):
         answered = {op.f for op in verdicts.acknowledged(history)}
         if self._timeline is not None and self.failure is None:
             against += never_acknowledged(self.experiment, calls_of(history, 0.0))
-        elif not answered - {"final"}:
+        elif not answered - {"final", "conflicts"}:
             against.append("no operation was acknowledged")
         expected = self._expected(history, evaluated)
         if not (evaluated or expected or self._doubts):

@@ -107,6 +107,9 @@ class MixWorkload(Workload):
                 if not (op.done and keys):
                     break
                 after = keys[-1]
+            async with client.op("conflicts") as op:  # see `report/costs.py`
+                feed = store.conflicts(follow=False)
+                op.ok([[one.key, value.rstrip()] async for one in feed for value in one.losers])
 
     def check(self, history: History) -> list[Verdict]:
         return checks.check(history, self._hosts, self._stores)
@@ -162,7 +165,10 @@ async def _write(operation: Operation, session: _Session | None, client: Client)
             op.ok()
         else:
             receipt = await store.put(key, padded, **options)
-            op.ok(witness=(0, _rank(receipt.version)))
+            is_forwarded = operation.level != "strong" and client.host.id not in receipt.replicas
+            op.ok(
+                receipt.replicas[0] if is_forwarded else None, witness=(0, _rank(receipt.version))
+            )
 
 
 async def _read(operation: Operation, session: _Session | None, client: Client) -> None:

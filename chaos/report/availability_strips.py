@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
 from quorate.chaos.report.chart_data import Cell, Row
 from quorate.chaos.report.fault_spans import Fault, Pair, sorted_links, state_of
-from quorate.chaos.report.markup import Markup, clip, join, tag
+from quorate.chaos.report.markup import Markup, clip, join, tag, whole
 from quorate.chaos.report.outages import LISTED_OUTAGES_MAX, Service
 from quorate.chaos.report.time_buckets import Grid
 
@@ -101,7 +102,7 @@ def availability_tips(rows: Mapping[Row, Sequence[Cell]], cells: Grid) -> list[s
 def outage_chart(
     services: Sequence[Service], faults: Sequence[Fault], end_s: float, width: int
 ) -> Markup:
-    """Draw one strip for each level, followed by one for each host on which it had an outage."""
+    """Draw one strip for each level, followed by its costs and the hosts with an outage."""
     canvas = Canvas(width, end_s, _left(width))
     y = 14.0
     parts: list[str] = []
@@ -113,6 +114,15 @@ def outage_chart(
             parts.append(_name(canvas, y, f"on host {one.host}"))
         parts.append(_outage_strip(canvas, one, y))
         y += ROW
+        for name, cost in one.costs.items():
+            if cost.times:
+                y += 14 if canvas.narrow else 0
+                # One mark for each pixel keeps the drawing small for any history.
+                marks = "".join(
+                    sorted({f"M{canvas.x(time):.0f} {y + 3}v11" for time in cost.times})
+                )
+                parts += [_name(canvas, y, name), tag("path", d=whole(marks), class_="cost")]
+                y += ROW
     bands = canvas.bands(faults, 2, y, names=True)
     return canvas.svg(y + 22, bands, *parts, canvas.time_axis(y), label="outages")
 
@@ -142,6 +152,9 @@ def outage_tips(services: Sequence[Service], cells: Grid) -> list[str]:
         for outage in one.outages:
             for bucket in range(cells.of(outage.start), cells.of(outage.end) + 1):
                 found[bucket].append(f"{one.name} on {where}: {outage.text()}")
+        for name, cost in one.costs.items():
+            for bucket, count in Counter(map(cells.of, cost.times)).items():
+                found[bucket].append(f"{one.level} {name}: {count}")
     return [" · ".join(each[:8]) or "no outage" for each in found]
 
 

@@ -14,14 +14,15 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import accumulate, pairwise
 from statistics import median
 from typing import Any, Literal
 
 from quorate.chaos.report import units
+from quorate.chaos.report.costs import MEASURES, Cost, measure_costs
 from quorate.chaos.report.fault_spans import Fault, film
-from quorate.chaos.report.run_data import Call, calls_of, faults_of
+from quorate.chaos.report.run_data import Call, RunData, calls_of, faults_of
 from quorate.consistency.check.history import History
 
 Kind = Literal["write", "read"]
@@ -75,6 +76,8 @@ class Service:
     """In time order."""
     noun: str
     """`writes` or `reads`, or `calls` for operations named `call`."""
+    costs: Mapping[str, Cost] = field(default_factory=dict[str, Cost], compare=False)
+    """What the level cost, by measure. Only `with_costs` sets it, and only for the cluster."""
 
     @property
     def name(self) -> str:
@@ -110,6 +113,7 @@ class Service:
             "acknowledged": self.acknowledged,
             "longest_s": round(self.longest_s, 4),
             "total_s": round(self.total_s, 4),
+            "costs": {name: cost.as_dict() for name, cost in self.costs.items()},
             "periods": [
                 {
                     "start_s": round(outage.start, 4),
@@ -181,6 +185,15 @@ def measure(
             services.append(Service(level, kind, host, len(own), acknowledged, gaps, noun))
         found += [services[-1], *services[:-1]]
     return found
+
+
+def with_costs(record: RunData) -> list[Service]:
+    """Like `measure`, and add the costs of each level to the cluster's entries."""
+    costs = measure_costs(record.calls)
+    return [
+        one if one.host else replace(one, costs=costs[one.level, one.kind])
+        for one in measure(record.calls, record.faults)
+    ]
 
 
 def kind_of(name: str) -> Kind:
@@ -255,20 +268,31 @@ def _without_latency(
     return tuple(gap for gap in gaps if not is_latency(gap))
 
 
-def summary(services: Sequence[Service]) -> list[list[str]]:
-    """Return the longest outages as a table: a header, then one row for each level and kind."""
+def summaries(services: Sequence[Service]) -> list[list[list[str]]]:
+    """Return the tables of the longest outages and of the costs, omitting an empty one.
+
+    Each table has a header, and then one row for each level and kind.
+    """
     hosts = sorted({one.host for one in services if one.host is not None})
     rows: dict[str, dict[str | None, str]] = {}
     for one in services:
         rows.setdefault(one.name, {})[one.host] = one.text()
-    return [
+    longest = [
         ["longest outage", "cluster", *(f"host {host}" for host in hosts)],
         *([name, *(row.get(host, "-") for host in (None, *hosts))] for name, row in rows.items()),
     ]
+    costs = [["cost", *MEASURES]] + [
+        [one.name, *(one.costs[name].text() if name in one.costs else "-" for name in MEASURES)]
+        for one in services
+        if one.costs
+    ]
+    return [table for table in (longest, costs) if table[1:]]
 
 
 def headline(services: Sequence[Service]) -> list[str]:
-    """Return the lines of `summary` for the terminal, or none if there were no calls."""
-    table = summary(services)
-    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    return ["   ".join(map(str.ljust, row, widths)).rstrip() for row in table if services]
+    """Return the lines of `summaries` for the terminal, or none if there were no calls."""
+    lines: list[str] = []
+    for table in summaries(services):
+        widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+        lines += ["", *("   ".join(map(str.ljust, row, widths)).rstrip() for row in table)]
+    return lines[1:]

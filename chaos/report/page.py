@@ -71,7 +71,7 @@ def _over(record: RunData) -> Markup:
 def _body(record: RunData) -> list[Markup]:
     cells = grid(record.end_s)
     recoveries = recovery.recoveries(record.calls, record.faults, record.end_s)
-    services = outages.measure(record.calls, record.faults)
+    services = outages.with_costs(record)
     example = first_example(record)
     marked = example.marked if example else ()
     worst = max(record.faults, key=lambda f: tables.longest_outage(f, services)[0], default=None)

@@ -22,7 +22,7 @@ from quorate.chaos.report import (
 from quorate.chaos.report import fault_spans as fault_facts
 from quorate.chaos.report.canvas import style_of
 from quorate.chaos.report.markup import Markup, join, tag
-from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summary
+from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summaries
 from quorate.chaos.report.parts import figure, folded, legend, table
 from quorate.chaos.report.run_data import Call, RunData
 from quorate.chaos.report.time_buckets import Grid, grid
@@ -45,20 +45,29 @@ def outage_section(record: RunData, services: Sequence[Service], cells: Grid) ->
         f"row if it had an outage. Waits below {units.seconds(OUTAGE_MIN_S)} count as latency, "
         "and so do the usual waits of successful calls on slow links or disks."
     )
-    heads, *rows = summary(services[:SERVICES_MAX])
     named = [("works", "no outage"), ("cut", "outage")]
     if any(outage.down for one in services for outage in one.outages):
         named.append(("down", "outage of a host that was down or paused"))
+    if any(one.costs for one in services):
+        named.append(("cost", "stale read, conflict or overwritten update"))
+        caption += (
+            " A stale read missed a write that had been acknowledged before the read began. A key "
+            "is in conflict if two of its writes had not seen each other. An overwritten update "
+            "was acknowledged, and then discarded for such a write. CRDT updates merge instead."
+        )
     return figure(
         "outages",
-        "Outages by consistency level",
+        "Outages and costs by consistency level",
         caption,
         lambda width: availability_strips.outage_chart(
             services, record.faults, record.end_s, width
         ),
         legend=legend([*named, *_bands(record)]),
         tips=(availability_strips.outage_tips(services, cells), cells),
-        below=table(heads, rows, ["", *["n"] * (len(heads) - 1)]),
+        below=join(
+            table(heads, rows, ["", *["n"] * (len(heads) - 1)])
+            for heads, *rows in summaries(services[:SERVICES_MAX])
+        ),
     )
 
 
@@ -134,7 +143,7 @@ def latency_section(record: RunData, cells: Grid) -> Markup:
 
 
 def who_section(record: RunData, cells: Grid) -> Markup:
-    rows = chart_data.availability(record.calls, cells)
+    rows = chart_data.availability([call for call in record.calls if call.f != "conflicts"], cells)
     shares = {
         row: (sum(c.ok for c in line), sum(c.answered for c in line)) for row, line in rows.items()
     }

@@ -180,7 +180,7 @@ def tiles(record: RunData) -> Markup:
 
 
 def outage_tiles(services: Sequence[Service]) -> Markup:
-    """Render the headline: the longest outage of each level, and of its worst host."""
+    """Render the headline: for each level, its longest outage, its worst host and its costs."""
     shown: list[tuple[str, str, str]] = []
     for one in [one for one in services if one.host is None][:LEVEL_TILES_MAX]:
         hosts = [other for other in services if other.host and other.name == one.name]
@@ -188,8 +188,9 @@ def outage_tiles(services: Sequence[Service]) -> Markup:
         note = "none on any host"
         if worst.outages:
             note = f"host {worst.host}: {worst.text()}" if worst.host else ""
-        shown.append((one.name, one.text(), note))
-    title = tag("h2", "Longest outage of the cluster")
+        costs = [tag("span", f"{cost.text()} {name}") for name, cost in one.costs.items()]
+        shown.append((one.name, one.text(), join([note, *costs])))
+    title = tag("h2", "Longest outage of the cluster, and the cost of each level")
     return tag("section", title, _tiles(shown), id="headline") if shown else join([])
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from quorate.chaos.live.runner.folder import RunFolder
 from quorate.chaos.live.runner.options import RunOptions, RunResult
-from quorate.chaos.report.outages import measure
+from quorate.chaos.report.outages import with_costs
 from quorate.chaos.report.page import REPORT, save_page
 from quorate.chaos.report.run_data import read_folder
 from quorate.core.version import VERSION
@@ -59,7 +59,7 @@ def conclude(
     record = read_folder(folder.path)
     result = replace(
         result,
-        outages=measure(record.calls, record.faults),
+        outages=with_costs(record),
         report=folder.path / REPORT if options.report else None,
     )
     folder.result(body_of(options, result, more))
