@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
@@ -50,13 +51,9 @@ def _strip(canvas: Canvas, cells: Grid, row: Sequence[Cell], y: float) -> Markup
     """Draw one strip, merging adjacent cells that look the same."""
     parts: list[str] = []
     high = ROW - 5.0
-    begun = 0
-    fills = [_fill(cell) for cell in row]
-    for bucket in range(1, len(fills) + 1):
-        if bucket < len(fills) and fills[bucket] == fills[begun]:
-            continue
-        fill, x1, x2 = fills[begun], canvas.x(cells.begin(begun)), canvas.x(cells.stop(bucket - 1))
-        begun = bucket
+    for fill, alike in groupby(range(len(row)), lambda bucket: _fill(row[bucket])):
+        buckets = list(alike)
+        x1, x2 = canvas.x(cells.begin(buckets[0])), canvas.x(cells.stop(buckets[-1]))
         if fill is None:
             continue
         share, style = fill

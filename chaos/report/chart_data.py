@@ -45,8 +45,10 @@ class Throughput:
 
     def total_per_s(self) -> list[float]:
         """Return the throughput of all operations together, per bucket."""
-        sums = [sum(row[bucket] for row in self.ok.values()) for bucket in range(self.grid.count)]
-        return [n / self.grid.lasts(bucket) for bucket, n in enumerate(sums)]
+        return [
+            sum(row[bucket] for row in self.ok.values()) / self.grid.lasts(bucket)
+            for bucket in range(self.grid.count)
+        ]
 
 
 def pace(calls: Sequence[Call], cells: Grid) -> Throughput:
@@ -57,7 +59,7 @@ def pace(calls: Sequence[Call], cells: Grid) -> Throughput:
         cells, {name: [0] * cells.count for name in names}, [0] * cells.count, [0] * cells.count
     )
     for call in calls:
-        bucket = cells.of(call.start if call.end is None else call.end)
+        bucket = cells.of(call.last)
         if call.outcome == "ok":
             found.ok[call.f if call.f in known else OTHERS][bucket] += 1
         elif call.outcome == "fail":
@@ -150,9 +152,8 @@ def availability(calls: Sequence[Call], cells: Grid) -> dict[Row, list[Cell]]:
         row = rows.get((call.host, level))
         if row is None:
             row = rows[call.host, level] = [Cell() for _ in range(cells.count)]
-        first = cells.of(call.start)
-        last = first if call.end is None else cells.of(call.end)
-        for bucket in range(first + 1, last):
+        last = cells.of(call.last)
+        for bucket in range(cells.of(call.start) + 1, last):
             row[bucket].waiting = True
         cell = row[last]
         if call.outcome == "ok":

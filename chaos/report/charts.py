@@ -69,17 +69,15 @@ def _area(
     canvas: Canvas, cells: Grid, floor: Sequence[float], roof: Sequence[float], at: Height
 ) -> str:
     """Return the path of the stepped area between `floor` and `roof`."""
-    there = [
-        f"{number(canvas.x(cells.begin(b)))},{number(at(v))} {number(canvas.x(cells.stop(b)))},"
-        f"{number(at(v))}"
-        for b, v in enumerate(roof)
-    ]
-    back = [
-        f"{number(canvas.x(cells.stop(b)))},{number(at(v))} {number(canvas.x(cells.begin(b)))},"
-        f"{number(at(v))}"
-        for b, v in reversed(list(enumerate(floor)))
-    ]
-    return f"M{' '.join((*there, *back))}Z"
+    there, back = (
+        [
+            f"{number(canvas.x(time))},{number(at(value))}"
+            for bucket, value in enumerate(values)
+            for time in (cells.begin(bucket), cells.stop(bucket))
+        ]
+        for values in (roof, floor)
+    )
+    return f"M{' '.join(there + back[::-1])}Z"
 
 
 def pace_tips(pace: Throughput) -> list[str]:
@@ -144,11 +142,11 @@ def _spreads(
     """Draw the band between the median and the 99th percentile, with the maxima as dots."""
     parts: list[str] = []
     for run in _runs(row):
-        xs = [canvas.x((cells.begin(b) + cells.stop(b)) / 2) for b, _ in run]
-        lower = [f"{number(x)},{number(at(s.p50))}" for x, (_, s) in zip(xs, run, strict=True)]
-        upper = [f"{number(x)},{number(at(s.p99))}" for x, (_, s) in zip(xs, run, strict=True)]
+        points = [(canvas.x((cells.begin(b) + cells.stop(b)) / 2), s) for b, s in run]
+        lower = [f"{number(x)},{number(at(s.p50))}" for x, s in points]
+        upper = [f"{number(x)},{number(at(s.p99))}" for x, s in points]
         if len(run) == 1:
-            x, (_, s) = xs[0], run[0]
+            x, s = points[0]
             parts.append(tag("line", x1=x, x2=x, y1=at(s.p50), y2=at(s.p99), class_=f"p99 {style}"))
             parts.append(tag("circle", cx=x, cy=at(s.p50), r=1.6, class_=f"worst {style}"))
         else:
@@ -156,11 +154,7 @@ def _spreads(
             parts.append(tag("path", d=whole(band), class_=f"spread {style}"))
             parts.append(tag("path", d=whole(f"M{' '.join(upper)}"), class_=f"p99 {style}"))
             parts.append(tag("path", d=whole(f"M{' '.join(lower)}"), class_=f"p50 {style}"))
-        dots = join(
-            tag("circle", cx=x, cy=at(s.most), r=1.3)
-            for x, (_, s) in zip(xs, run, strict=True)
-            if s.most > s.p99
-        )
+        dots = join(tag("circle", cx=x, cy=at(s.most), r=1.3) for x, s in points if s.most > s.p99)
         if dots:
             parts.append(tag("g", dots, class_=f"worst {style}"))
     return parts

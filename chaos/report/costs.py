@@ -148,7 +148,7 @@ def _count_conflicts(calls: Sequence[Call], costs: Costs) -> None:
         conflicts, overwritten = (costs[level, "write"][name] for name in (CONFLICTS, OVERWRITTEN))
         conflicts.is_partial = overwritten.is_partial = is_partial
         # The witness is the timestamp. No write superseded the newest loser: the write that beat it
-        # never lost, so that write leads to the final value, and a successor would have lost.
+        # never lost and so leads to the final value, and a successor would be a newer loser.
         newest = max(
             (call for call in writes if call.operation in losers),
             key=lambda call: (call.operation.witness or (), losers[call.operation], call.start),

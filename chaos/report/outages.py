@@ -154,7 +154,7 @@ def measure(
     """Like `outages`, for the calls and faults of a report."""
     load = [call for call in calls if not call.final]
     load = [call for call in load if call.level] or load
-    end_s = max((_end(call) for call in load), default=0.0)
+    end_s = max((call.last for call in load), default=0.0)
     groups: dict[tuple[str, Kind], list[Call]] = {}
     for call in load:
         groups.setdefault((call.level, kind_of(call.f)), []).append(call)
@@ -207,10 +207,6 @@ def _rank(group: tuple[str, Kind]) -> tuple[int, str, bool]:
     return place, level, kind == "read"
 
 
-def _end(call: Call) -> float:
-    return call.start if call.end is None else call.end
-
-
 def _is_shared(gap: Outage, services: Sequence[Service], calls: Sequence[Call]) -> bool:
     """Return whether hosts had an outage during a gap, and none merely served slowly."""
     stopped = {
@@ -220,7 +216,7 @@ def _is_shared(gap: Outage, services: Sequence[Service], calls: Sequence[Call]) 
     }
     # A host that was first called just before the gap ended does not show that it served.
     until = gap.end - OUTAGE_MIN_S
-    called = {call.host for call in calls if call.start <= until and _end(call) > gap.start}
+    called = {call.host for call in calls if call.start <= until and call.last > gap.start}
     return bool(stopped) and called <= stopped
 
 
@@ -228,9 +224,9 @@ def _gaps(
     calls: Sequence[Call], down: Sequence[Period], min_s: float, first_fault: float
 ) -> tuple[Outage, ...]:
     """Return the parts of the gaps between acknowledgements in which service was wanted."""
-    wanted = sorted([*((call.start, _end(call)) for call in calls), *down])
+    wanted = sorted([*((call.start, call.last) for call in calls), *down])
     reach = list(accumulate((end for _, end in wanted), max))
-    acknowledged = sorted(_end(call) for call in calls if call.outcome == "ok")
+    acknowledged = sorted(call.last for call in calls if call.outcome == "ok")
     found: list[Outage] = []
     for last, following in pairwise([float("-inf"), *acknowledged, float("inf")]):
         first = bisect_right(reach, last)
@@ -248,8 +244,8 @@ def _without_latency(
     gaps: Sequence[Outage], calls: Sequence[Call], slowed: Sequence[Period]
 ) -> tuple[Outage, ...]:
     """Drop the gaps that are no longer than is usual for a period with slow links or disks."""
-    served = sorted((call.start, _end(call)) for call in calls if call.outcome == "ok")
-    failures = sorted(_end(call) for call in calls if call.outcome != "ok")
+    served = sorted((call.start, call.last) for call in calls if call.outcome == "ok")
+    failures = sorted(call.last for call in calls if call.outcome != "ok")
     usual: list[tuple[float, float, float]] = []
     for begin, end in slowed:
         started = served[bisect_left(served, (begin,)) : bisect_left(served, (end,))]

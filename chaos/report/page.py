@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Literal
 
 from quorate.chaos.report import outages, recovery, sections, tables
-from quorate.chaos.report.markup import Markup, join, tag
+from quorate.chaos.report.markup import Markup, tag
 from quorate.chaos.report.parts import PATTERNS
 from quorate.chaos.report.run_data import RunData, read_folder
 from quorate.chaos.report.time_buckets import grid
@@ -87,7 +87,7 @@ def _body(record: RunData) -> list[Markup]:
         sections.latency_section(record, cells),
         sections.who_section(record, cells),
         sections.network_section(record, cells),
-        join([tag("div", tables.fault_table(recoveries, services), class_="screen")]),
+        tag("div", tables.fault_table(recoveries, services), class_="screen"),
         sections.workers_section(record, cells, marked, worst),
         tag("div", tables.verdict_list(record), class_="screen"),
         tables.environment(record),

@@ -129,19 +129,16 @@ def legend(entries: Iterable[tuple[str, str]]) -> Markup:
 
 def table(heads: Sequence[str], rows: Iterable[Sequence[str]], styles: Sequence[str]) -> Markup:
     """Render a table. `styles` has one CSS class per column, with `n` for numbers."""
-    head = [
-        tag("th", text, class_=style or None, scope="col") for text, style in _zip(heads, styles)
-    ]
-    body = [
-        tag("tr", join(tag("td", text, class_=style or None) for text, style in _zip(row, styles)))
-        for row in rows
-    ]
-    inner = tag("table", tag("thead", tag("tr", join(head))), tag("tbody", join(body)))
+
+    def line(name: str, cells: Sequence[str], scope: str | None = None) -> Markup:
+        styled = zip(cells, styles, strict=True)
+        return tag(
+            "tr", (tag(name, text, class_=style or None, scope=scope) for text, style in styled)
+        )
+
+    body = (line("td", row) for row in rows)
+    inner = tag("table", tag("thead", line("th", heads, "col")), tag("tbody", body))
     return tag("div", inner, class_="scroll", tabindex=0)
-
-
-def _zip(cells: Sequence[str], styles: Sequence[str]) -> list[tuple[str, str]]:
-    return list(zip(cells, styles, strict=True))
 
 
 def folded(summary: str, *inside: Markup) -> Markup:

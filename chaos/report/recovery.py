@@ -80,7 +80,7 @@ def served(
             one.made += 1
             if call.outcome == "ok" and call.took_s is not None:
                 one.took.append(call.took_s)
-                one.during += (call.end or 0.0) <= end
+                one.during += call.last <= end
     return sorted(
         found.values(), key=lambda one: (one.number, not one.majority, one.side, one.level)
     )
@@ -115,19 +115,15 @@ class Recovery:
 def recoveries(calls: Sequence[Call], faults: Sequence[Fault], end_s: float) -> list[Recovery]:
     """Return the recovery of each fault, in order."""
     answered = sorted(
-        (call for call in calls if call.outcome == "ok" and call.end is not None),
-        key=lambda call: call.end or 0.0,
+        (call for call in calls if call.outcome == "ok"),
+        key=lambda call: call.last,
     )
-    ends = [call.end or 0.0 for call in answered]
+    ends = [call.last for call in answered]
     before = _pace_before(ends, faults)
-    others = sorted(
-        (call.end if call.end is not None else call.start, call.outcome)
-        for call in calls
-        if call.outcome != "ok"
-    )
+    others = sorted((call.last, call.outcome) for call in calls if call.outcome != "ok")
     first_ends: dict[str, float] = {}
     for call in answered:
-        first_ends.setdefault(call.host, call.end or 0.0)
+        first_ends.setdefault(call.host, call.last)
     found: list[Recovery] = []
     for fault in faults:
         end = fault.lasts_until(end_s)
@@ -161,7 +157,7 @@ def _first_by_host(after: Iterable[Call], end: float) -> dict[str, float]:
     found: dict[str, float] = {}
     for call in after:
         if call.start >= end and call.host not in found:
-            found[call.host] = (call.end or end) - end
+            found[call.host] = call.last - end
     return found
 
 

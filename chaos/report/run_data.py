@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -56,6 +57,11 @@ class Call:
         return "/final" in self.worker
 
     @property
+    def last(self) -> float:
+        """The time of the response, or of the start if there was none."""
+        return self.start if self.end is None else self.end
+
+    @property
     def took_s(self) -> float | None:
         return None if self.end is None else self.end - self.start
 
@@ -77,7 +83,7 @@ class RunData:
     @cached_property
     def end_s(self) -> float:
         """The time of the last event, or 0 for an empty run."""
-        times = [call.start if call.end is None else call.end for call in self.calls]
+        times = [call.last for call in self.calls]
         times += [time for fault in self.faults for time in (fault.begin, fault.end or 0.0)]
         return max(times, default=0.0)
 
@@ -205,21 +211,17 @@ def _call(operation: Operation, history: History, zero: float) -> Call:
 
 def mended(rows: Iterable[str], notes: list[str]) -> History:
     """Parse a history despite defective lines, and add each kind of repair to `notes`."""
-    counts: dict[str, int] = {}
+    counts: Counter[str] = Counter()
     events = list(_events(rows, counts))
     if any(a.time > b.time for a, b in pairwise(events)):
-        _count(counts, "the lines were not in the order of time and were sorted")
+        counts["the lines were not in the order of time and were sorted"] += 1
         events = merge(events)
     history = pair(_pairable(events, counts))
     notes += [text if times == 1 else f"{text} ({times} times)" for text, times in counts.items()]
     return history
 
 
-def _count(counts: dict[str, int], text: str) -> None:
-    counts[text] = counts.get(text, 0) + 1
-
-
-def _events(rows: Iterable[str], counts: dict[str, int]) -> Iterator[Event]:
+def _events(rows: Iterable[str], counts: Counter[str]) -> Iterator[Event]:
     """Parse each line separately, so that a bad line loses only itself.
 
     The first event determines the time unit.
@@ -230,39 +232,39 @@ def _events(rows: Iterable[str], counts: dict[str, int]) -> Iterator[Event]:
         try:
             event = next(history_lines.read((row,), unread), None)
         except MalformedHistory:
-            _count(counts, "a line is not an event and was left out")
+            counts["a line is not an event and was left out"] += 1
             continue
         if event is None:
             continue
         if whole is None:
             whole = not isinstance(event.time, float)
         if whole == isinstance(event.time, float):
-            _count(counts, "a line counts time in another unit and was left out")
+            counts["a line counts time in another unit and was left out"] += 1
             continue
         yield event
     if unread:
-        _count(counts, "a line is truncated and was left out")
+        counts["a line is truncated and was left out"] += 1
 
 
-def _pairable(events: Sequence[Event], counts: dict[str, int]) -> Iterator[Event]:
+def _pairable(events: Sequence[Event], counts: Counter[str]) -> Iterator[Event]:
     """Yield events that `pair` accepts: no orphan responses, and one open call per process."""
     flying: dict[Process, Event] = {}
     for event in events:
         before = flying.pop(event.process, None)
         if event.type == "invoke":
             if not event.f:
-                _count(counts, "a call without a name was left out")
+                counts["a call without a name was left out"] += 1
             else:
                 if before is not None:
-                    _count(counts, "a call began before the same process had its last answer")
+                    counts["a call began before the same process had its last answer"] += 1
                     error = "no answer was recorded"
                     yield Event("unknown", event.process, event.time, error=error)
                 flying[event.process] = event
                 yield event
         elif before is None:
-            _count(counts, "a response without a call was left out")
+            counts["a response without a call was left out"] += 1
         elif event.f not in ("", before.f) or event.key not in (None, before.key):
-            _count(counts, "a response that does not match its call was left out")
+            counts["a response that does not match its call was left out"] += 1
         else:
             yield event
 

@@ -221,9 +221,10 @@ def network_section(record: RunData, cells: Grid) -> Markup:
     frames = fault_facts.film(record.faults, record.end_s)
     shown = fault_facts.picked(frames, network_diagrams.FRAMES_MAX)
     pairs = availability_strips.faulty_links(record.faults)
+    hosts = availability_strips.faulty_hosts(record.faults)
     caption = (
         f"{units.many(len(record.faults), 'fault')} affected {units.many(len(pairs), 'link')} and "
-        f"{units.many(len(availability_strips.faulty_hosts(record.faults)), 'host')}. "
+        f"{units.many(len(hosts), 'host')}. "
         "There is one diagram per "
         "change. Filled hosts are on the majority side. A dashed line with a cross is a cut "
         "link, and an arrow shows its direction."
@@ -241,7 +242,7 @@ def network_section(record: RunData, cells: Grid) -> Markup:
         id="film",
         aria_labelledby="film-title",
     )
-    if not pairs and not availability_strips.faulty_hosts(record.faults):
+    if not pairs and not hosts:
         return film
     lines = [
         f"Fault {fault.number}: {fault.label}, from {units.moment(fault.begin)} to "

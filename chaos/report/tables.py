@@ -345,13 +345,14 @@ def environment(record: RunData) -> Markup:
     parts: list[Markup] = []
     known = {"verdicts", "verdict", "promise", "command", "outages", "expectations"}
     known |= {"report", "title", "description", "calm", "timeline", "test_failed"}
-    flat = {name: value for name, value in record.run.items() if name not in known}
     simple: dict[str, Any] = {}
-    for name, value in flat.items():
-        if isinstance(value, dict) and value:
-            parts += [tag("h3", name), _pairs(cast("dict[str, Any]", value))]
-        elif not isinstance(value, dict):
+    for name, value in record.run.items():
+        if name in known:
+            continue
+        if not isinstance(value, dict):
             simple[name] = value
+        elif value:
+            parts += [tag("h3", name), _pairs(cast("dict[str, Any]", value))]
     if simple:
         parts.insert(0, _pairs(simple))
     notes = [tag("li", note) for note in record.notes]
@@ -378,9 +379,8 @@ FILES = (
 
 
 def _pairs(body: Mapping[str, Any]) -> Markup:
-    rows = [(str(name), _plain(value)) for name, value in body.items()]
-    shown = [(clip(name, 60), clip(value, 600)) for name, value in rows[:60]]
-    return table(("", ""), shown, ("", "long"))
+    rows = [(clip(name, 60), clip(_plain(value), 600)) for name, value in body.items()]
+    return table(("", ""), rows[:60], ("", "long"))
 
 
 def _plain(value: Any) -> str:

@@ -148,15 +148,14 @@ def lanes(calls: Sequence[Call], cells: Grid, wanted: Iterable[str] = ()) -> tup
     names = sorted({call.worker for call in calls}, key=natural)
     first = [name for name in dict.fromkeys(wanted) if name in set(names)]
     step = max(1, -(-len(names) // LANES_MAX))
-    spread = names[::step] if step > 1 else names
-    chosen = sorted([*dict.fromkeys([*first, *spread])][:LANES_MAX], key=natural)
+    chosen = sorted([*dict.fromkeys([*first, *names[::step]])][:LANES_MAX], key=natural)
     rows = {n: Lane(n, [0] * cells.count, [""] * cells.count) for n in chosen}
     rank: dict[str, int] = {"": 0, "ok": 1, "fail": 2, "unknown": 3}
     for call in calls:
         lane = rows.get(call.worker)
         if lane is None:
             continue
-        bucket = cells.of(call.start if call.end is None else call.end)
+        bucket = cells.of(call.last)
         lane.counts[bucket] += 1
         outcome: Worst = call.outcome if call.outcome in ("ok", "fail") else "unknown"  # type: ignore[assignment]
         if rank[outcome] > rank[lane.worst[bucket]]:
