@@ -118,7 +118,10 @@ def outage_chart(
                 marks = "".join(
                     sorted({f"M{canvas.x(time):.0f} {y + 3}v11" for time in cost.times})
                 )
-                parts += [_name(canvas, y, name), tag("path", d=whole(marks), class_="cost")]
+                parts += [
+                    _name(canvas, y, name, "row cost"),
+                    tag("path", d=whole(marks), class_="cost"),
+                ]
                 y += ROW
     bands = canvas.bands(faults, 2, y, names=True)
     return canvas.svg(y + 22, bands, *parts, canvas.time_axis(y), label="outages")

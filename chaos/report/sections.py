@@ -52,8 +52,9 @@ def outage_section(record: RunData, services: Sequence[Service], cells: Grid) ->
         named.append(("cost", "stale read, conflict or overwritten update"))
         caption += (
             " A stale read missed a write that had been acknowledged before the read began. A key "
-            "is in conflict if two of its writes had not seen each other. An overwritten update "
-            "was acknowledged, and then discarded for such a write. CRDT updates merge instead."
+            "is in conflict if two of its writes had not seen each other, which needs no "
+            "fault. An overwritten update was acknowledged, and then discarded for such a write. "
+            "CRDT updates merge instead."
         )
     return figure(
         "outages",

@@ -188,7 +188,7 @@ def outage_tiles(services: Sequence[Service]) -> Markup:
         note = "none on any host"
         if worst.outages:
             note = f"host {worst.host}: {worst.text()}" if worst.host else ""
-        costs = [tag("span", f"{cost.text()} {name}") for name, cost in one.costs.items()]
+        costs = [tag("span", f"{name}: {cost.text()}") for name, cost in one.costs.items()]
         shown.append((one.name, one.text(), join([note, *costs])))
     title = tag("h2", "Longest outage of the cluster, and the cost of each level")
     return tag("section", title, _tiles(shown), id="headline") if shown else join([])
