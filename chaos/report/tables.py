@@ -188,7 +188,9 @@ def outage_tiles(services: Sequence[Service]) -> Markup:
         note = "none on any host"
         if worst.outages:
             note = f"host {worst.host}: {worst.text()}" if worst.host else ""
-        costs = [tag("span", f"{name}: {cost.text()}") for name, cost in one.costs.items()]
+        costs = [
+            tag("span", f"{name}: ", tag("b", cost.text())) for name, cost in one.costs.items()
+        ]
         shown.append((one.name, one.text(), join([note, *costs])))
     title = tag("h2", "Longest outage of the cluster, and the cost of each level")
     return tag("section", title, _tiles(shown), id="headline") if shown else join([])
@@ -199,7 +201,7 @@ def _tiles(shown: Sequence[tuple[str, str, str]]) -> Markup:
         tag("div", tag("dt", name), tag("dd", value, tag("small", note) if note else ""))
         for name, value, note in shown
     ]
-    return tag("dl", join(cells), class_="tiles")
+    return tag("dl", cells, class_="tiles")
 
 
 def promise(record: RunData) -> Markup:
@@ -215,9 +217,7 @@ def promise(record: RunData) -> Markup:
     return tag(
         "section",
         tag("h2", "Invariants checked"),
-        tag("ul", join(items), class_="plain")
-        if items
-        else tag("p", "The run recorded no invariants."),
+        tag("ul", items, class_="plain") if items else tag("p", "The run recorded no invariants."),
         class_="card",
     )
 
@@ -333,7 +333,7 @@ def verdict_list(record: RunData) -> Markup:
                     "h3", str(verdict.get("model", "")), " ", chip(str(verdict.get("verdict", "")))
                 ),
                 tag("p", facts, class_="soft"),
-                tag("ul", join(items), class_="plain"),
+                tag("ul", items, class_="plain"),
             )
         )
     body = parts or [tag("p", "The run ended before any checker ran.")]

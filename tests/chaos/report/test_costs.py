@@ -177,7 +177,10 @@ def test_an_incomplete_feed_gives_a_lower_bound():
 @pytest.mark.parametrize("result", [None, 7, "text", {"a": 1}, [[], [{}], 3]])
 def test_a_malformed_feed_does_not_stop_the_report(result):
     history = calls(call("write", "x", {"a": []}, 0), call("conflicts", None, result, 2))
-    assert "keys in conflict: 0 of 1" in page(RunData("run", calls=history))
+    assert (
+        "keys in conflict: 0 of 1"
+        in parse(page(RunData("run", calls=history))).by_id("headline").text
+    )
 
 
 def test_a_long_history_of_one_key_has_a_small_chart_and_its_level_stays_text():
