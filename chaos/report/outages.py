@@ -14,14 +14,15 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import accumulate, pairwise
 from statistics import median
 from typing import Any, Literal
 
 from quorate.chaos.report import units
+from quorate.chaos.report.costs import MEASURES, Cost, measure_costs
 from quorate.chaos.report.fault_spans import Fault, film
-from quorate.chaos.report.run_data import Call, calls_of, faults_of
+from quorate.chaos.report.run_data import Call, RunData, calls_of, faults_of
 from quorate.consistency.check.history import History
 
 Kind = Literal["write", "read"]
@@ -75,6 +76,8 @@ class Service:
     """In time order."""
     noun: str
     """`writes` or `reads`, or `calls` for operations named `call`."""
+    costs: Mapping[str, Cost] = field(default_factory=dict[str, Cost], compare=False)
+    """What the level cost, by measure. Only `with_costs` sets it, and only for the cluster."""
 
     @property
     def name(self) -> str:
@@ -110,6 +113,7 @@ class Service:
             "acknowledged": self.acknowledged,
             "longest_s": round(self.longest_s, 4),
             "total_s": round(self.total_s, 4),
+            "costs": {name: cost.as_dict() for name, cost in self.costs.items()},
             "periods": [
                 {
                     "start_s": round(outage.start, 4),
@@ -150,7 +154,7 @@ def measure(
     """Like `outages`, for the calls and faults of a report."""
     load = [call for call in calls if not call.final]
     load = [call for call in load if call.level] or load
-    end_s = max((_end(call) for call in load), default=0.0)
+    end_s = max((call.last for call in load), default=0.0)
     groups: dict[tuple[str, Kind], list[Call]] = {}
     for call in load:
         groups.setdefault((call.level, kind_of(call.f)), []).append(call)
@@ -183,6 +187,15 @@ def measure(
     return found
 
 
+def with_costs(record: RunData) -> list[Service]:
+    """Like `measure`, and add the costs of each level to the cluster's entries."""
+    costs = measure_costs(record.calls)
+    return [
+        one if one.host else replace(one, costs=costs[one.level, one.kind])
+        for one in measure(record.calls, record.faults)
+    ]
+
+
 def kind_of(name: str) -> Kind:
     """Return whether the operation called `name` is a read or a write."""
     return "read" if name.startswith(READS) else "write"
@@ -194,10 +207,6 @@ def _rank(group: tuple[str, Kind]) -> tuple[int, str, bool]:
     return place, level, kind == "read"
 
 
-def _end(call: Call) -> float:
-    return call.start if call.end is None else call.end
-
-
 def _is_shared(gap: Outage, services: Sequence[Service], calls: Sequence[Call]) -> bool:
     """Return whether hosts had an outage during a gap, and none merely served slowly."""
     stopped = {
@@ -207,7 +216,7 @@ def _is_shared(gap: Outage, services: Sequence[Service], calls: Sequence[Call]) 
     }
     # A host that was first called just before the gap ended does not show that it served.
     until = gap.end - OUTAGE_MIN_S
-    called = {call.host for call in calls if call.start <= until and _end(call) > gap.start}
+    called = {call.host for call in calls if call.start <= until and call.last > gap.start}
     return bool(stopped) and called <= stopped
 
 
@@ -215,9 +224,9 @@ def _gaps(
     calls: Sequence[Call], down: Sequence[Period], min_s: float, first_fault: float
 ) -> tuple[Outage, ...]:
     """Return the parts of the gaps between acknowledgements in which service was wanted."""
-    wanted = sorted([*((call.start, _end(call)) for call in calls), *down])
+    wanted = sorted([*((call.start, call.last) for call in calls), *down])
     reach = list(accumulate((end for _, end in wanted), max))
-    acknowledged = sorted(_end(call) for call in calls if call.outcome == "ok")
+    acknowledged = sorted(call.last for call in calls if call.outcome == "ok")
     found: list[Outage] = []
     for last, following in pairwise([float("-inf"), *acknowledged, float("inf")]):
         first = bisect_right(reach, last)
@@ -235,8 +244,8 @@ def _without_latency(
     gaps: Sequence[Outage], calls: Sequence[Call], slowed: Sequence[Period]
 ) -> tuple[Outage, ...]:
     """Drop the gaps that are no longer than is usual for a period with slow links or disks."""
-    served = sorted((call.start, _end(call)) for call in calls if call.outcome == "ok")
-    failures = sorted(_end(call) for call in calls if call.outcome != "ok")
+    served = sorted((call.start, call.last) for call in calls if call.outcome == "ok")
+    failures = sorted(call.last for call in calls if call.outcome != "ok")
     usual: list[tuple[float, float, float]] = []
     for begin, end in slowed:
         started = served[bisect_left(served, (begin,)) : bisect_left(served, (end,))]
@@ -255,20 +264,31 @@ def _without_latency(
     return tuple(gap for gap in gaps if not is_latency(gap))
 
 
-def summary(services: Sequence[Service]) -> list[list[str]]:
-    """Return the longest outages as a table: a header, then one row for each level and kind."""
+def summaries(services: Sequence[Service]) -> list[list[list[str]]]:
+    """Return the tables of the longest outages and of the costs, omitting an empty one.
+
+    Each table has a header, and then one row for each level and kind.
+    """
     hosts = sorted({one.host for one in services if one.host is not None})
     rows: dict[str, dict[str | None, str]] = {}
     for one in services:
         rows.setdefault(one.name, {})[one.host] = one.text()
-    return [
+    longest = [
         ["longest outage", "cluster", *(f"host {host}" for host in hosts)],
         *([name, *(row.get(host, "-") for host in (None, *hosts))] for name, row in rows.items()),
     ]
+    costs = [["cost", *MEASURES]] + [
+        [one.name, *(one.costs[name].text() if name in one.costs else "-" for name in MEASURES)]
+        for one in services
+        if one.costs
+    ]
+    return [table for table in (longest, costs) if table[1:]]
 
 
 def headline(services: Sequence[Service]) -> list[str]:
-    """Return the lines of `summary` for the terminal, or none if there were no calls."""
-    table = summary(services)
-    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    return ["   ".join(map(str.ljust, row, widths)).rstrip() for row in table if services]
+    """Return the lines of `summaries` for the terminal, or none if there were no calls."""
+    lines: list[str] = []
+    for table in summaries(services):
+        widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+        lines += ["", *("   ".join(map(str.ljust, row, widths)).rstrip() for row in table)]
+    return lines[1:]

@@ -22,7 +22,7 @@ from quorate.chaos.report import (
 from quorate.chaos.report import fault_spans as fault_facts
 from quorate.chaos.report.canvas import style_of
 from quorate.chaos.report.markup import Markup, join, tag
-from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summary
+from quorate.chaos.report.outages import OUTAGE_MIN_S, Service, summaries
 from quorate.chaos.report.parts import figure, folded, legend, table
 from quorate.chaos.report.run_data import Call, RunData
 from quorate.chaos.report.time_buckets import Grid, grid
@@ -45,20 +45,30 @@ def outage_section(record: RunData, services: Sequence[Service], cells: Grid) ->
         f"row if it had an outage. Waits below {units.seconds(OUTAGE_MIN_S)} count as latency, "
         "and so do the usual waits of successful calls on slow links or disks."
     )
-    heads, *rows = summary(services[:SERVICES_MAX])
     named = [("works", "no outage"), ("cut", "outage")]
     if any(outage.down for one in services for outage in one.outages):
         named.append(("down", "outage of a host that was down or paused"))
+    if any(one.costs for one in services):
+        named.append(("cost", "stale read, conflict or overwritten update"))
+        caption += (
+            " A stale read missed a write that had been acknowledged before the read began. A key "
+            "is in conflict if two of its writes had not seen each other, which needs no "
+            "fault. An overwritten update was acknowledged, and then discarded for such a write. "
+            "CRDT updates merge instead."
+        )
     return figure(
         "outages",
-        "Outages by consistency level",
+        "Outages and costs by consistency level",
         caption,
         lambda width: availability_strips.outage_chart(
             services, record.faults, record.end_s, width
         ),
         legend=legend([*named, *_bands(record)]),
         tips=(availability_strips.outage_tips(services, cells), cells),
-        below=table(heads, rows, ["", *["n"] * (len(heads) - 1)]),
+        below=join(
+            table(heads, rows, ["", *["n"] * (len(heads) - 1)])
+            for heads, *rows in summaries(services[:SERVICES_MAX])
+        ),
     )
 
 
@@ -134,7 +144,7 @@ def latency_section(record: RunData, cells: Grid) -> Markup:
 
 
 def who_section(record: RunData, cells: Grid) -> Markup:
-    rows = chart_data.availability(record.calls, cells)
+    rows = chart_data.availability([call for call in record.calls if call.f != "conflicts"], cells)
     shares = {
         row: (sum(c.ok for c in line), sum(c.answered for c in line)) for row, line in rows.items()
     }
@@ -212,9 +222,10 @@ def network_section(record: RunData, cells: Grid) -> Markup:
     frames = fault_facts.film(record.faults, record.end_s)
     shown = fault_facts.picked(frames, network_diagrams.FRAMES_MAX)
     pairs = availability_strips.faulty_links(record.faults)
+    hosts = availability_strips.faulty_hosts(record.faults)
     caption = (
         f"{units.many(len(record.faults), 'fault')} affected {units.many(len(pairs), 'link')} and "
-        f"{units.many(len(availability_strips.faulty_hosts(record.faults)), 'host')}. "
+        f"{units.many(len(hosts), 'host')}. "
         "There is one diagram per "
         "change. Filled hosts are on the majority side. A dashed line with a cross is a cut "
         "link, and an arrow shows its direction."
@@ -232,7 +243,7 @@ def network_section(record: RunData, cells: Grid) -> Markup:
         id="film",
         aria_labelledby="film-title",
     )
-    if not pairs and not availability_strips.faulty_hosts(record.faults):
+    if not pairs and not hosts:
         return film
     lines = [
         f"Fault {fault.number}: {fault.label}, from {units.moment(fault.begin)} to "

@@ -180,7 +180,7 @@ def tiles(record: RunData) -> Markup:
 
 
 def outage_tiles(services: Sequence[Service]) -> Markup:
-    """Render the headline: the longest outage of each level, and of its worst host."""
+    """Render the headline: for each level, its longest outage, its worst host and its costs."""
     shown: list[tuple[str, str, str]] = []
     for one in [one for one in services if one.host is None][:LEVEL_TILES_MAX]:
         hosts = [other for other in services if other.host and other.name == one.name]
@@ -188,8 +188,11 @@ def outage_tiles(services: Sequence[Service]) -> Markup:
         note = "none on any host"
         if worst.outages:
             note = f"host {worst.host}: {worst.text()}" if worst.host else ""
-        shown.append((one.name, one.text(), note))
-    title = tag("h2", "Longest outage of the cluster")
+        costs = [
+            tag("span", f"{name}: ", tag("b", cost.text())) for name, cost in one.costs.items()
+        ]
+        shown.append((one.name, one.text(), join([note, *costs])))
+    title = tag("h2", "Longest outage of the cluster, and the cost of each level")
     return tag("section", title, _tiles(shown), id="headline") if shown else join([])
 
 
@@ -198,7 +201,7 @@ def _tiles(shown: Sequence[tuple[str, str, str]]) -> Markup:
         tag("div", tag("dt", name), tag("dd", value, tag("small", note) if note else ""))
         for name, value, note in shown
     ]
-    return tag("dl", join(cells), class_="tiles")
+    return tag("dl", cells, class_="tiles")
 
 
 def promise(record: RunData) -> Markup:
@@ -214,9 +217,7 @@ def promise(record: RunData) -> Markup:
     return tag(
         "section",
         tag("h2", "Invariants checked"),
-        tag("ul", join(items), class_="plain")
-        if items
-        else tag("p", "The run recorded no invariants."),
+        tag("ul", items, class_="plain") if items else tag("p", "The run recorded no invariants."),
         class_="card",
     )
 
@@ -332,7 +333,7 @@ def verdict_list(record: RunData) -> Markup:
                     "h3", str(verdict.get("model", "")), " ", chip(str(verdict.get("verdict", "")))
                 ),
                 tag("p", facts, class_="soft"),
-                tag("ul", join(items), class_="plain"),
+                tag("ul", items, class_="plain"),
             )
         )
     body = parts or [tag("p", "The run ended before any checker ran.")]
@@ -344,13 +345,14 @@ def environment(record: RunData) -> Markup:
     parts: list[Markup] = []
     known = {"verdicts", "verdict", "promise", "command", "outages", "expectations"}
     known |= {"report", "title", "description", "calm", "timeline", "test_failed"}
-    flat = {name: value for name, value in record.run.items() if name not in known}
     simple: dict[str, Any] = {}
-    for name, value in flat.items():
-        if isinstance(value, dict) and value:
-            parts += [tag("h3", name), _pairs(cast("dict[str, Any]", value))]
-        elif not isinstance(value, dict):
+    for name, value in record.run.items():
+        if name in known:
+            continue
+        if not isinstance(value, dict):
             simple[name] = value
+        elif value:
+            parts += [tag("h3", name), _pairs(cast("dict[str, Any]", value))]
     if simple:
         parts.insert(0, _pairs(simple))
     notes = [tag("li", note) for note in record.notes]
@@ -377,9 +379,8 @@ FILES = (
 
 
 def _pairs(body: Mapping[str, Any]) -> Markup:
-    rows = [(str(name), _plain(value)) for name, value in body.items()]
-    shown = [(clip(name, 60), clip(value, 600)) for name, value in rows[:60]]
-    return table(("", ""), shown, ("", "long"))
+    rows = [(clip(name, 60), clip(_plain(value), 600)) for name, value in body.items()]
+    return table(("", ""), rows[:60], ("", "long"))
 
 
 def _plain(value: Any) -> str:
