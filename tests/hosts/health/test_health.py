@@ -177,7 +177,7 @@ async def test_agents_that_nobody_runs(monkeypatch):
         assert await a.health()
         await Bindings(c.group).update("z", c.agents.look("z").epoch, status="failed")
         await pause(1)
-        assert (await a.health()).problems[0].text.endswith("restarted: 'z'.")
+        assert (await a.health()).problems[0].text.endswith("too often: 'z'.")
         await c.agents.stop("z")
         await cluster.kill(c)
         await pause(10)
