@@ -21,6 +21,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from quorate.chaos.application.chosen_faults import ChosenFaults
+
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.cluster import LabCluster
     from quorate.chaos.live.runner.runner import Run
@@ -81,7 +83,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
                 terminalreporter.write_line(text)
 
 
-class ChaosCluster:
+class ChaosCluster(ChosenFaults):
     """Controls the hosts and the load of a chaos test. Provided by the `chaos_cluster` fixture.
 
     Faults that the test injects, through these methods or through `lab`, appear in its report.
@@ -164,61 +166,14 @@ class ChaosCluster:
         """
         return await self.lab.leader(LEADER_S)
 
-    async def partition(self, *groups: str | Collection[str]) -> None:
-        """Drop all traffic between groups of hosts, until `heal`.
+    def _host_ids(self) -> Collection[str]:
+        return self.hosts
 
-        Args:
-            *groups: Each is a host ID or a collection of IDs. The hosts that are not named form one
-                more group, so `partition("b")` isolates b.
-
-        Raises:
-            UsageError: A host is unknown or in two groups, or all hosts are in one group.
-        """
-        from quorate.chaos.live.cluster.links import Condition
-        from quorate.core.errors import UsageError
-
-        sides = [[group] if isinstance(group, str) else list(group) for group in groups]
-        side_of = {host: place for place, side in enumerate(sides) for host in side}
-        self._check(*side_of)
-        pairs = [(a, b) for a, b in self.lab.links.pairs if side_of.get(a) != side_of.get(b)]
-        if not pairs or len(side_of) != sum(map(len, sides)):
-            raise UsageError(
-                f"invalid partition {sides}: form two or more disjoint groups of hosts"
-            )
-        await self.lab.links.apply(dict.fromkeys(pairs, Condition("black_hole")))
-
-    async def cut(self, sender: str, receiver: str) -> None:
-        """Drop the traffic from one host to another, in that direction only, until `heal`.
-
-        Args:
-            sender: The host whose messages are dropped.
-            receiver: The host that no longer receives them.
-
-        Raises:
-            UsageError: There is no such link.
-        """
+    async def _set_links(self, pairs: list[tuple[str, str]], delay_ms: int | None) -> None:
         from quorate.chaos.live.cluster.links import Condition
 
-        await self.lab.links.apply({(sender, receiver): Condition("black_hole")})
-
-    async def latency(self, one: str, other: str, *, ms: int) -> None:
-        """Delay the traffic between two hosts in both directions, until `heal`.
-
-        Args:
-            one: The ID of a host.
-            other: The ID of another host.
-            ms: The delay in each direction, in milliseconds.
-
-        Raises:
-            UsageError: There is no such link, or `ms` is below 1.
-        """
-        from quorate.chaos.live.cluster.links import Condition
-        from quorate.core.errors import UsageError
-
-        if not ms >= 1:
-            raise UsageError(f"ms must be at least 1, not {ms}; use heal() to remove a delay")
-        slow = Condition("slow", latency_ms=int(ms))
-        await self.lab.links.apply({(one, other): slow, (other, one): slow})
+        fault = Condition("slow", latency_ms=delay_ms) if delay_ms else Condition("black_hole")
+        await self.lab.links.apply(dict.fromkeys(pairs, fault))
 
     async def heal(self) -> None:
         """Restore all links and resume paused hosts. Hosts that are down stay down."""
@@ -264,13 +219,6 @@ class ChaosCluster:
         """
         self._check(host)
         self.lab.pause(host)
-
-    def _check(self, *hosts: str) -> None:
-        from quorate.core.errors import UsageError
-
-        for host in hosts:
-            if host not in self.hosts:
-                raise UsageError(f"there is no host {host!r}: use one of {', '.join(self.hosts)}")
 
     async def unload(self) -> None:
         """Heal all faults, stop the clients, and do the final reads on every host.

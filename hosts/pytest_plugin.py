@@ -20,13 +20,14 @@ import difflib
 import functools
 import inspect
 import math
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import pytest
 
 from quorate.core.errors import UsageError
 from quorate.hosts.testing.cluster_programs import HostPrograms, StartHook
+from quorate.hosts.testing.rolling_restart import restart_when_safe
 
 if TYPE_CHECKING:
     from quorate.hosts.host import Host
@@ -164,6 +165,25 @@ class RunningCluster:
             )
         watched = self._programs.watch(scenario)
         return self.loop.run_until_complete(asyncio.wait_for(watched, timeout))
+
+    async def deploy(self, agents: Iterable[Any] = ()) -> None:
+        """Restart the running hosts gracefully, one at a time, each when it is safe to stop.
+
+        Afterwards, `hosts` has new objects, and the handles of the old ones raise `Stopped`.
+
+        Args:
+            agents: Agent classes to register on every host that starts from now on. Each replaces
+                the class of the same kind. By default the code stays the same.
+
+        Raises:
+            Timeout: A host did not become safe to stop, or ready, within 120 seconds.
+        """
+        self._programs.deployed = list(agents) or self._programs.deployed
+        for host in list(self.hosts.values()):
+            await self._replace(host)
+
+    async def _replace(self, host: Host) -> None:
+        await restart_when_safe(self.cluster, host)
 
     def around_plain(self, test: Callable[..., None]) -> Callable[..., None]:
         """Wrap a test that is not async."""

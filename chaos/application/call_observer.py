@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import math
 import reprlib
 import sys
 from collections.abc import Awaitable, Callable, Iterator
@@ -67,10 +68,17 @@ class Call:
     has_request_id: bool = False
     outcome: str = ""
     """Empty while the call is in progress."""
-    failed: bool = False
+    error_class: type[BaseException] | None = None
     method: str = ""
     run: str = ""
     """The ID of the run, if the call is a step or an attempt of one."""
+    work_id: str = ""
+    """If the call is an attempt of a step or a job, what all its attempts have in common."""
+    is_replayed: bool = False
+    only_waits: Callable[[], object] = bool
+    """Returns whether a step only waits for a child run, so that it may start again."""
+    timeout_s: float = math.inf
+    """The timeout that the application passed."""
 
     @property
     def site(self) -> str:
@@ -165,7 +173,14 @@ def _describe(handle: Any, method: str, args: Any, kwargs: Any, source: str) -> 
         label = f"{label}({name!r})"
     shown = "" if method in BLOCKS else _arguments(args, kwargs)
     text = f"{label}.{BLOCKS.get(method, method)}({shown})"
-    return Call(host, role, text, source, agent, "request_id" in kwargs, method=method)
+    return _call_with(kwargs, Call(host, role, text, source, agent, method=method))
+
+
+def _call_with(options: dict[str, Any], call: Call) -> Call:
+    call.has_request_id = "request_id" in options
+    if options.get("timeout") is not None:
+        call.timeout_s = options["timeout"]
+    return call
 
 
 async def _observe(listener: Listener, call: Call, start: Callable[[], Awaitable[Any]]) -> Any:
@@ -184,10 +199,10 @@ async def _observe(listener: Listener, call: Call, start: Callable[[], Awaitable
 
 
 def _end(listener: Listener, call: Call, result: object, error: BaseException | None) -> None:
-    call.failed = error is not None
     if call.run and call.agent:  # an attempt's result is encoded, and its step shows it
         result = None
     if error is not None:
+        call.error_class = type(error)
         call.outcome = f"raised {type(error).__name__}"
     elif (result is None and call.role != "state") or _is_class_of(type(result), "quorate."):
         call.outcome = "ok"
@@ -212,11 +227,8 @@ def _messages(listener: Listener) -> list[Change]:
         how = f".options({_arguments((), options)})" if options else ""
         how += "" if role == "ask" else ".tell"
         text = f"{agent}{how}.{method}({_arguments(args, kwargs)})"
-        call = Call(
-            _host_of(calls), role, text, _source(frame), str(agent), "request_id" in options
-        )
-        call.method = str(method)
-        listener.on_begin(call)
+        call = Call(_host_of(calls), role, text, _source(frame), str(agent), method=str(method))
+        listener.on_begin(_call_with(options, call))
         return call
 
     def asked(calls: Calls, *message: Any, **more: Any) -> Any:
@@ -256,6 +268,8 @@ def _work(listener: Listener) -> list[Change]:
 
     async def handled(worker: Worker, attempt: Any, value: Any) -> Any:
         call = Call(_running_host(), "work", f"job handler({_short.repr(value)})", "")
+        queue, job = attrgetter("_ref.name")(worker), attempt.job
+        call.work_id = f"stage {job.stage} of job {job.id!r} in queue {queue!r}"
         return await _observe(listener, call, lambda: handle(worker, attempt, value))
 
     async def stepped(body: Body, name: str, *args: Any, **kwargs: Any) -> Any:
@@ -263,16 +277,19 @@ def _work(listener: Listener) -> list[Change]:
         while is_ours(frame) and frame.f_back is not None:
             frame = frame.f_back
         text = f"run {body.id}: step({name!r})"
-        text += " from the journal" if body.is_recorded(name) else ""
         call = Call(_running_host(), "work", text, _source(frame), run=body.id)
+        call.is_replayed = body.is_recorded(name)
+        call.text += " from the journal" if call.is_replayed else ""
         return await _observe(listener, call, lambda: step(body, name, *args, **kwargs))
 
     async def attempted(work: StepRunner, job: RunningStep, stop: Any) -> Any:
         if job.call.is_internal:
             return await attempt(work, job, stop)
-        agent, run = attrgetter("_activation.name", "_journal.id")(work)
+        agent, run, journal = attrgetter("_activation.name", "_journal.id", "_journal")(work)
         text, fn = f"run {run}: attempt of {job.name!r}", getattr(job.call.fn, "__qualname__", "")
         call = Call(_running_host(), "work", text, "", agent, method=fn or "step", run=run)
+        call.work_id = f"step {journal.request_id(job.name)!r} (run of {journal.run.at_ms} ms)"
+        call.only_waits = lambda: job.waits_until_ms
         return await _observe(listener, call, lambda: attempt(work, job, stop))
 
     return [(Worker, "_call", handled), (Body, "step", stepped), (StepRunner, "_call", attempted)]

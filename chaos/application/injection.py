@@ -2,7 +2,7 @@
 
 Every fault has a name and its own random generator, so that a test can be replayed with a subset:
 `r3` strikes at a random time, `a3` is aimed at a call, `l3` is aimed at one line of code,
-and `f3` meets the first call of a `run`.
+`f3` meets the first call of a `run`, and `t3` takes the application past a threshold.
 """
 
 from __future__ import annotations
@@ -14,12 +14,14 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorate.chaos.application.call_observer import Call, Role, observing
+from quorate.chaos.application.situations import Situations
 from quorate.chaos.application.targeted_faults import AIMED, EARLY, OPENING, Aimed, Targeter
 from quorate.chaos.application.timeline import Timeline
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import FAULTS, KILLS, PER_S, PLAN_S, VirtualCluster
 from quorate.chaos.virtual.faults import CLOCKS, possible
 from quorate.chaos.virtual.nemesis import FaultSpec, plan
+from quorate.chaos.virtual.thresholds import SHARES
 
 AIMED_SHARE = 0.4
 """The rate of each kind of aimed fault, as a share of the rate of random faults."""
@@ -94,6 +96,7 @@ class Injection:
         self.met = False
         self.calls = 0
         self._targeter = Targeter(cluster)
+        self.situations = Situations(cluster, has_faults=bool(set(kinds) - {"deploy"}))
         self._armed: dict[str, _Armed] = {}
         self._last_calls: dict[tuple[Role, str], tuple[float, Call]] = {}
         self._runs = 0
@@ -108,7 +111,8 @@ class Injection:
             note(*words)
             self.timeline.note(*words)
 
-        return [(transcript, "note", noted), *observing(self), *self._targeter.changes()]
+        observers = (*observing(self), *self.situations.changes())
+        return [(transcript, "note", noted), *observers, *self._targeter.changes()]
 
     def begin(self) -> None:
         """Inject faults until `calm` is called."""
@@ -136,12 +140,14 @@ class Injection:
         self.met |= self._next_call_meets or self._struck_in_run
         self._last_calls[call.role, call.site] = self._world.now, call
         self.timeline.begin(call)
+        self.situations.on_begin(call)
         self._plan_for_line(call)
         self._offer(call)
 
     def on_end(self, call: Call) -> None:
         """Record the end of a call, and offer it to the faults that wait for one."""
         self.timeline.end(call)
+        self.situations.on_end(call)
         self._targeter.on_end(call)
         self._offer(call)
 
@@ -183,13 +189,19 @@ class Injection:
         self._struck_in_run = True
         self._next_call_meets |= self.calls > 0
         self.met |= bool(self.timeline.open)
-        self.met |= kind in CLOCKS and self._has_programs()  # reading a clock is not a call
+        self.met |= (kind in CLOCKS or kind in SHARES) and self._has_programs()  # without any call
 
     def _schedule(self) -> None:
         seed, after = self._world.seed, self._world.queue.after
-        at_random = plan(seed, self.kinds, self._per_s, PLAN_S) if self._per_s else ()
-        for number, fault in enumerate(at_random):
-            after(fault.at_s, lambda name=f"r{number}", fault=fault: self._strike(name, fault))
+        # Two schedules, so that a seed keeps its random faults when a test adds a threshold.
+        brief = [kind for kind in self.kinds if kind not in SHARES]
+        long = [kind for kind in self.kinds for _ in range(SHARES.get(kind, 0))]
+        for letter, plan_seed, kinds, per_s in (
+            ("r", seed, brief, self._per_s),
+            ("t", f"thresholds {seed}", long, self._aimed_per_s * len(long) / 2),
+        ):
+            for number, fault in enumerate(plan(plan_seed, kinds, per_s, PLAN_S) if per_s else ()):
+                after(fault.at_s, partial(self._strike, f"{letter}{number}", fault))
         kinds = self._aimed_kinds
         rng = random.Random(f"early {seed}")
         early = [

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import logging
 import re
 import traceback
 import warnings
@@ -15,6 +16,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from quorate.core.usage_warnings import log as usage_log
 
 if TYPE_CHECKING:
     from quorate.chaos.application.replay import Result
@@ -25,6 +28,10 @@ SHRUNK_TESTS_MAX = 3
 """Each pytest process shrinks the first failing seed of this many tests."""
 OTHER_SEEDS_S = 300.0
 """How long to look for another seed in which a fault meets the test's code."""
+
+USAGE = "quorate_usage"
+NEVER_REACHED = "quorate_never_reached"
+"""The user properties that carry results to the summary, also from a worker of pytest-xdist."""
 
 RUN = pytest.StashKey["VirtualRun"]()
 _MET = pytest.StashKey[dict[str, bool]]()
@@ -47,12 +54,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="SECONDS",
         help=f"how long to shrink the faults of a failed test (default {SHRINK_S:g}; 0 disables)",
     )
+    group.addoption(
+        "--quorate-coverage",
+        action="store_true",
+        help="list the situations, such as a lost lock, that each virtual test never reached",
+    )
     group.addoption("--quorate-results", metavar="FILE", help="used by quorate's own replays")
 
 
 def fault_names(text: str) -> frozenset[str]:
     """Parse the value of `--quorate-faults`. Raises `ValueError` if it is malformed."""
-    if not re.fullmatch(r"none|[ralf]\d+(,[ralf]\d+)*", text):
+    if not re.fullmatch(r"none|[ralft]\d+(,[ralft]\d+)*", text):
         raise ValueError(text)
     return frozenset(text.split(",")) - {"none"}
 
@@ -69,6 +81,13 @@ def pytest_fixture_setup(
         item.stash[RUN] = value
         value.faults.only = request.config.getoption("quorate_faults")
         value.adds_note = False
+
+        def keep(record: logging.LogRecord) -> bool:
+            item.user_properties.append((USAGE, record.getMessage()))
+            return True
+
+        usage_log.addFilter(keep)
+        request.addfinalizer(lambda: usage_log.removeFilter(keep))
     return value
 
 
@@ -99,6 +118,8 @@ def pytest_runtest_makereport(
     report = yield
     run = item.stash.get(RUN, None)
     if run is not None and call.when == "teardown":
+        if item.config.getoption("quorate_coverage"):
+            report.user_properties.append((NEVER_REACHED, (_test_of(item, run), run.never_reached)))
         del item.stash[RUN]  # pytest keeps its items, and a simulation is large
     if run is None or call.when != "call":
         return report
@@ -117,6 +138,23 @@ def pytest_runtest_makereport(
         else:
             report.sections.append((title, text))
     return report
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Print the usage warnings, and the situations that no seed of a test has reached."""
+    lines: list[str] = []
+    missed: dict[str, list[str]] = {}
+    for report in terminalreporter.getreports(""):  # a teardown's report has all properties
+        for name, value in report.user_properties if report.when == "teardown" else ():
+            if name == USAGE:
+                lines.append(f"{report.nodeid}: {value}")
+            elif name == NEVER_REACHED:
+                test, situations = value
+                missed[test] = [one for one in missed.get(test, situations) if one in situations]
+    lines += [f"{test} never reached: {', '.join(left) or '-'}" for test, left in missed.items()]
+    if lines:
+        terminalreporter.write_sep("-", "quorate")
+        terminalreporter.write_line("\n".join(lines))
 
 
 def _text(error: BaseException) -> str:

@@ -187,7 +187,7 @@ class Targeter:
         self._nemesis.later(0.0, 0.0, rng, act)
 
     def _may_stop(self, host_id: str) -> bool:
-        return host_id != self._spared and host_id in self._cluster.hosts
+        return self._nemesis.may_stop(host_id) and host_id in self._cluster.hosts
 
     def _place_of(self, agent: str) -> str:
         """Return the ID of the host on which the agent is active, or ""."""
@@ -215,7 +215,7 @@ class Targeter:
 
     def _kill(self, host_id: str, rng: random.Random, why: str, for_s: tuple[float, float]) -> None:
         nemesis, machine = self._nemesis, self._world.machines[host_id]
-        if machine.incarnation is not None:
+        if machine.incarnation is not None and nemesis.may_stop(host_id):
             nemesis.note(f"kill {host_id} {why}".strip())
             nemesis.kill(machine)
             nemesis.later(*for_s, rng, lambda: nemesis.start(machine))

@@ -68,7 +68,7 @@ class Timeline:
                 elif isinstance(entry.what, str):
                     if not entry.what.startswith("log:"):
                         kept.add(at)
-                elif entry.what.failed:
+                elif entry.what.error_class:
                     kept.add(at)
             kept.update([at + 1 for at in kept if at + 2 in kept])  # as short as its omission
             shown = sorted(kept)[-SHOWN_LINES_MAX:]

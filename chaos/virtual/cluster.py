@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextvars import Context
 from functools import partial
@@ -19,16 +20,18 @@ from quorate.chaos.patches import changed
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
 from quorate.chaos.virtual.loop import Act, IncarnationLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
-from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
+from quorate.chaos.virtual.nemesis import FaultSpec, Kind, Nemesis, plan
 from quorate.chaos.virtual.processes import HostProcess, Processes
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.task_cleanup import GeneratorTracker
+from quorate.chaos.virtual.thresholds import THRESHOLDS
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, UsageError
 from quorate.hosts.host import Host
 from quorate.hosts.testing.cluster import Cluster
 from quorate.hosts.testing.cluster_programs import HostPrograms
+from quorate.hosts.testing.rolling_restart import WAIT_S, restart_when_safe
 
 T = TypeVar("T")
 
@@ -48,8 +51,12 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "pauses": PAUSES,
     "clocks": tuple(CLOCKS),
     "all": tuple(FAULTS),
+    "leases": ("lose_lease",),
+    "unloads": ("unload",),
+    "deploys": ("deploy",),
 }
 """Groups of faults that a test can name, in addition to single kinds."""
+FAULTS |= THRESHOLDS  # not in "all", so that existing tests keep their faults
 PER_S = 0.5
 PLAN_S = 3600.0
 """The length of the fault schedule, which exceeds that of any test."""
@@ -265,16 +272,47 @@ class RunningHosts(dict[str, Host]):
         )
 
 
-class _Nemesis(Nemesis):
-    """A nemesis that never kills or pauses the first host."""
+class SharedNemesis(Nemesis):
+    """A nemesis that spares the test's host, and whose repairs do not end longer faults."""
+
+    def __init__(self, cluster: VirtualCluster, faults: Sequence[FaultSpec]) -> None:
+        super().__init__(cluster.world, faults, FAULTS)
+        self.cluster = cluster
+        self.spared = list(cluster.world.machines)[:1]
+        """The test's host, followed by the host that a deploy is replacing."""
+        self.chosen: dict[object, Callable[[], object]] = {}
+        """The test's own faults, by link or host, as functions that inject them again."""
+        self.lease_victim: tuple[str, Callable[[], object]] | None = None
+        """The host that is losing a lease, and the function that injects its fault again."""
+        self.next_lease_loss_s = 0.0
+
+    def may_stop(self, host_id: str) -> bool:
+        """Return whether a fault may kill or pause a host."""
+        return host_id not in (*self.spared, *(self.lease_victim or ()))
 
     def pause(self, machine: Machine) -> None:
-        if machine.id != next(iter(self.world.machines)):
+        if self.may_stop(machine.id):
             super().pause(machine)
 
     def kill(self, machine: Machine) -> None:
-        if machine.id != next(iter(self.world.machines)):
+        if self.may_stop(machine.id):
             super().kill(machine)
+
+    def later(
+        self, low_s: float, high_s: float, rng: random.Random, act: Callable[[], object]
+    ) -> None:
+        super().later(low_s, high_s, rng, lambda: (act(), self._keep_long_faults()))
+
+    def calm(self) -> None:
+        self.lease_victim = None
+        super().calm()
+        self._keep_long_faults()
+
+    def _keep_long_faults(self) -> None:
+        for inject in self.chosen.values():
+            inject()
+        if self.lease_victim:
+            self.lease_victim[1]()
 
 
 class VirtualCluster(Cluster):
@@ -334,7 +372,9 @@ class VirtualCluster(Cluster):
             self._machine(host_id)
         kinds = possible(kinds_of(nemesis), count)
         schedule = plan(seed, kinds, per_s, PLAN_S) if per_s else ()
-        self.nemesis = _Nemesis(world, schedule, FAULTS)
+        self.nemesis = SharedNemesis(self, schedule)
+        self.deploying = asyncio.Lock()
+        """Held during a rolling restart, because two at once could stop a majority."""
 
     @classmethod
     def local(
@@ -378,6 +418,7 @@ class VirtualCluster(Cluster):
             kill = host.kill
 
             async def kill_with_program() -> None:
+                self.world.reached("a crash")
                 processes.kill(process)
                 self._on_ended(host)
                 await kill()
@@ -387,8 +428,10 @@ class VirtualCluster(Cluster):
 
     def end_process(self, host: Host) -> None:
         """End the user's code on a host and disconnect it. `host.kill()` must follow."""
+        self.world.reached("a crash")
         self.loop.processes.kill(self.loop.processes.of(host))
         self._on_ended(host)
+        self.nemesis.chosen.pop(host.id, None)
         self._machine(host.id).unplug()
 
     async def kill(self, host: Host | str) -> None:
@@ -398,6 +441,7 @@ class VirtualCluster(Cluster):
 
     async def stop_host(self, host: Host | str) -> None:
         taken = self._take(host)
+        self.nemesis.chosen.pop(taken.id, None)
         self._machine(taken.id).resume()
         try:
             await taken.stop()
@@ -405,6 +449,30 @@ class VirtualCluster(Cluster):
             self._on_ended(taken)
         # Otherwise the network reconnects the idle machine, and its next host gets no handshake.
         self._machine(taken.id).unplug()
+
+    async def replace(self, host: Host, *, is_drained: bool = False) -> None:
+        """Perform one step of a deploy, during which faults neither kill nor pause the host.
+
+        Args:
+            host: The host to restart.
+            is_drained: Only move its agents away, because the test needs the host.
+
+        Raises:
+            QuorateError: The step did not succeed in time.
+        """
+        self.world.reached("a deploy")
+        self.nemesis.spared.append(host.id)
+        try:
+            await self._machine(host.id).settled()
+            self.world.transcript.note("deploy:", "drain" if is_drained else "restart", host.id)
+            if not is_drained:
+                return await restart_when_safe(self, host)
+            try:
+                await host.agents.drain()
+            finally:
+                await host.agents.undrain(timeout=WAIT_S, retry=1000)
+        finally:
+            self.nemesis.spared.pop()
 
     def _machine(self, host_id: str) -> SharedMachine:
         machines = self.world.machines

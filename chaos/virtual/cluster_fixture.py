@@ -5,22 +5,27 @@ from __future__ import annotations
 import asyncio
 import functools
 import warnings
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Collection, Coroutine, Generator, Iterable
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from quorate.chaos.application.chosen_faults import ChosenFaults
 from quorate.chaos.application.injection import Injection
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.cluster import (
     PER_S,
     RunningHosts,
+    SharedMachine,
     VirtualCluster,
     VirtualPrograms,
     kinds_of,
 )
+from quorate.chaos.virtual.coverage import OF_APPLICATIONS
 from quorate.chaos.virtual.invariants import InvariantChecker
+from quorate.chaos.virtual.network import SILENCE_S, Link
 from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
 from quorate.core.errors import QuorateError
+from quorate.hosts.host import Host
 from quorate.hosts.pytest_plugin import RunningCluster, Test
 
 TEST_S = 3600.0
@@ -29,7 +34,7 @@ RECOVERY_S = 30.0
 """How long a run without faults waits for the hosts to recover, in virtual seconds."""
 
 
-class VirtualRun(RunningCluster):
+class VirtualRun(RunningCluster, ChosenFaults):
     """A simulated cluster for one test. Each seed always gives the same run.
 
     Write the test as for a real cluster. Faults are injected during every `run`, until the test
@@ -68,7 +73,7 @@ class VirtualRun(RunningCluster):
         super().__init__(cluster.loop, cluster)
         self.seed = seed
         self._guard = InvariantChecker(cluster.world)
-        self._began = self._calmed = self._is_recovering = False
+        self._began = self._calmed = self._is_recovering = self._has_chosen = False
         self._runs = 0
         self.faults = Injection(cluster, kinds_of(nemesis), per_s, self._programs.is_used)
         self.without_faults: list[str] = []
@@ -138,7 +143,7 @@ class VirtualRun(RunningCluster):
             raise
 
     async def _recover(self, timeout: float) -> None:
-        async with asyncio.timeout(timeout):
+        async with self.cluster.deploying, asyncio.timeout(timeout):
             await self.cluster.complete()
         await super().calm(timeout)
 
@@ -155,10 +160,105 @@ class VirtualRun(RunningCluster):
             "If that is intended, call run(..., faults=False)."
         )
 
-    async def start(self, classes: list[Any]) -> None:
-        """Start the hosts, register the agent classes and start the hooks."""
-        await super().start(classes)
-        self.cluster.hosts = RunningHosts(self.cluster.hosts)
+    @property
+    def never_reached(self) -> list[str]:
+        """The situations, such as "a lost lock", that this seed has not reached so far."""
+        return [name for name in OF_APPLICATIONS if not self.cluster.world.coverage[name]]
+
+    async def deploy(self, agents: Iterable[Any] = ()) -> None:
+        async with self.cluster.deploying:
+            await super().deploy(agents)
+
+    async def _replace(self, host: Host) -> None:
+        await self.cluster.replace(host)
+
+    # --- the faults that a test chooses -----------------------------------------------------------
+
+    def _host_ids(self) -> Collection[str]:
+        return self.cluster.world.machines
+
+    def _choose(self, *words: str) -> None:
+        self.faults.situations.has_faults = self._has_chosen = True
+        self.cluster.nemesis.note(*words)
+
+    async def _set_links(self, pairs: list[tuple[str, str]], delay_ms: int | None) -> None:
+        network = self.cluster.world.network
+        self._choose(f"delay by {delay_ms} ms" if delay_ms else "cut", *map(">".join, pairs))
+
+        def inject(link: Link) -> None:
+            link.fault.slow_s = (delay_ms or 0) / 1000
+            if not delay_ms:
+                network.block(link, SILENCE_S)
+
+        for pair in pairs:
+            link = network.links[pair]
+            network.unblock(link)
+            inject(link)
+            self.cluster.nemesis.chosen[pair] = functools.partial(inject, link)
+
+    async def _target(self, verb: str, host: str) -> SharedMachine:
+        """Announce an action, and return the machine once its pending kills and starts are done."""
+        self._check(host)
+        self._choose(verb, host)
+        machine: Any = self.cluster.world.machines[host]
+        await machine.settled()
+        return machine
+
+    async def pause(self, host: str) -> None:
+        """Freeze a host, as SIGSTOP does, until `heal`.
+
+        Args:
+            host: The ID of the host.
+        """
+        machine = await self._target("pause", host)
+        if host in self.hosts:
+            self.cluster.nemesis.chosen[host] = machine.pause
+            machine.pause()
+
+    async def heal(self) -> None:
+        """Restore all links and resume paused hosts. Hosts that are down stay down."""
+        self.cluster.nemesis.note("heal")
+        self.cluster.nemesis.chosen.clear()
+        self.cluster.world.network.heal()
+        for machine in self.cluster.world.machines.values():
+            machine.resume()
+
+    async def kill(self, host: str) -> None:
+        """Kill a host, as SIGKILL does. It stays down until `start` or `calm`.
+
+        Args:
+            host: The ID of the host.
+        """
+        machine = await self._target("kill", host)
+        self.cluster.nemesis.out.add(host)
+        machine.kill()
+        await machine.settled()
+
+    async def stop(self, host: str) -> None:
+        """Stop a host gracefully, as SIGTERM does. It stays down until `start` or `calm`.
+
+        Args:
+            host: The ID of the host.
+        """
+        await self._target("stop", host)
+        self.cluster.nemesis.out.add(host)
+        if host in self.hosts:
+            await self.cluster.stop_host(host)
+
+    async def start(self, host: str | list[Any]) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
+        """Start a host that is down, with its data and its hooks, and wait until it listens.
+
+        Args:
+            host: The ID of the host. The fixture passes the agent classes, to start all hosts.
+        """
+        if not isinstance(host, str):
+            await super().start(host)
+            self.cluster.hosts = RunningHosts(self.cluster.hosts)
+            return
+        machine = await self._target("start", host)
+        self.cluster.nemesis.out.discard(host)
+        self.cluster.nemesis.start(machine)
+        await machine.settled()
 
     def end(self) -> None:
         """Stop the cluster. After a violation, discard it without a graceful shutdown."""
@@ -166,6 +266,8 @@ class VirtualRun(RunningCluster):
             self.loop.close()
         else:
             self.cluster.loop.processes.cancel_test_tasks()
+            if self._has_chosen:  # a paused host could not stop
+                self.loop.run_until_complete(self.heal())
             super().end()
 
     def around(self, test: Test, classes: list[Any]) -> Test:
@@ -199,6 +301,10 @@ class VirtualRun(RunningCluster):
             TimeoutError: The hosts did not restart in time.
         """
         self._calmed = True
+        if self._has_chosen:
+            self.cluster.nemesis.chosen.clear()
+            self.cluster.nemesis.out.clear()
+            self.cluster.nemesis.calm()
         self.faults.calm()
         await self._recover(timeout)
 

@@ -34,6 +34,12 @@ REQUIRED: dict[str, int] = {
 """Each situation, with the smallest batch (in seeds) in which it must occur. Choose a size at which
 about ten seeds reach it, so that a batch practically never misses it by chance."""
 
+OF_APPLICATIONS = (
+    *("a crash", "a failed call", "a failover", "a deploy", "a passivation", "a replayed run"),
+    *("a repeated step", "a repeated job", "a lost lock", "a lost election", "a lost name"),
+)
+"""The situations that `pytest --quorate-coverage` looks for in the test of an application."""
+
 
 def never_reached(counts: Mapping[str, int], seeds: int) -> list[str]:
     """List the situations that a batch should have reached and did not.

@@ -176,3 +176,5 @@ class _Written(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         self._world.transcript.note("log:", record.getMessage())
         self._world.warnings.append(record.getMessage())
+        if record.name == "quorate.usage":  # it concerns the application, and not the faults
+            logging.getLogger().handle(record)

@@ -36,6 +36,8 @@ class HostPrograms:
         self._tasks: dict[Host, dict[asyncio.Task[Any], None]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self._follows_children = False
+        self.deployed: list[Any] = []
+        """The classes of the last deploy, which every host gets when it starts."""
 
     def is_used(self) -> bool:
         """Return whether a hook or a task has been started on a host."""
@@ -55,6 +57,8 @@ class HostPrograms:
         previous, self._latest[host.id] = self._latest.get(host.id), host
         if previous is not None:
             host.runtime.agents.parts.classes.inherit(previous.runtime.agents.parts.classes)
+        for cls in self.deployed:
+            host.agents.register(cls)
         self._tasks[host] = {}
         for hook in self._hooks:
             self.spawn(host, self._run_hook(hook, host))

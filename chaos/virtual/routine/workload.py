@@ -38,11 +38,15 @@ class Ledger:
         self.turns: Counter[str] = Counter()
         """The number of counted turns of each agent, which its state must match."""
 
-    async def work(self, name: str, longest_s: float = WORK_MAX_S) -> str:
-        """Take up to `longest_s`, and return `name`."""
-        if name in self.started:
+    def begin(self, name: str, *, is_checked: bool = True) -> None:
+        """Record that work starts. If `is_checked`, it must not have started before."""
+        if is_checked and name in self.started:
             self._world.find(f"{name} started twice")
         self.started.add(name)
+
+    async def work(self, name: str, longest_s: float = WORK_MAX_S) -> str:
+        """Take up to `longest_s`, and return `name`."""
+        self.begin(name)
         self._world.transcript.trace("starts", name)
         try:
             await asyncio.sleep(longest_s * self._rng.random() ** 2)

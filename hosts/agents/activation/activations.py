@@ -441,22 +441,27 @@ class Activations:
             self._to_check = list(self.live.values())
             self._slice_agents = max(SLICE_AGENTS_MIN, len(self._to_check) // SLICES)
         for _ in range(min(self._slice_agents, len(self._to_check))):
-            activation = self._to_check.pop()
-            idle_s = activation.cls.cls.idle_after_s
-            if idle_s and len(self.live) > CROWD_AGENTS and _keeps_nothing_in_memory(activation):
-                idle_s = min(idle_s, CROWD_IDLE_S)
-            if (
-                idle_s is not None
-                and now - activation.last_active >= idle_s
-                and activation.idle
-                and not activation.mailbox.parked
-                and not activation.paused
-                and not activation.outbox.items
-                and activation.status is Status.ACTIVE
-                and home_of(activation.name) is None
-                and not any(needs(activation) for needs in self.needed_by)
-            ):
-                self._spawn(self.passivate(activation))
+            self.passivate_if_idle(self._to_check.pop(), now)
+
+    def passivate_if_idle(self, activation: Activation, now: float) -> bool:
+        """Begin to passivate an agent that has been idle for long enough. Return whether it has."""
+        idle_s = activation.cls.cls.idle_after_s
+        if idle_s and len(self.live) > CROWD_AGENTS and _keeps_nothing_in_memory(activation):
+            idle_s = min(idle_s, CROWD_IDLE_S)
+        is_due = (
+            idle_s is not None
+            and now - activation.last_active >= idle_s
+            and activation.idle
+            and not activation.mailbox.parked
+            and not activation.paused
+            and not activation.outbox.items
+            and activation.status is Status.ACTIVE
+            and home_of(activation.name) is None
+            and not any(needs(activation) for needs in self.needed_by)
+        )
+        if is_due:
+            self._spawn(self.passivate(activation))
+        return is_due
 
     def check_for_late(self, now: float) -> None:
         """Interrupt turns that take too long."""

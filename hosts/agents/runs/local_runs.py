@@ -473,19 +473,25 @@ class LocalRuns(Deliveries):
         try:
             for at in range(0, len(runs), UNLOADS_AT_ONCE):
                 for running in runs[at : at + UNLOADS_AT_ONCE]:
-                    until_ms = running.rests_until(IN_MEMORY_S)
-                    if until_ms is not None and until_ms > self.now_ms() + IN_MEMORY_S * 1000:
-                        self._spawn(self._rest(running, until_ms), f"unload run {running.id}")
+                    self.unload_if_idle(running, IN_MEMORY_S)
                 await asyncio.sleep(0)
         finally:
             self._resting = NO_TIMER
             self._plan_rest()
 
-    async def _rest(self, running: RunExecution, until_ms: int) -> None:
+    def unload_if_idle(self, running: RunExecution, idle_s: float) -> bool:
+        """Begin to unload a run that has waited `idle_s`, and will again. Return whether it has."""
+        until_ms = running.rests_until(idle_s)
+        if until_ms is None or until_ms <= self.now_ms() + idle_s * 1000:
+            return False
+        self._spawn(self._rest(running, until_ms, idle_s), f"unload run {running.id}")
+        return True
+
+    async def _rest(self, running: RunExecution, until_ms: int, idle_s: float) -> None:
         """Store when the run continues and unload it, unless it was woken meanwhile."""
         key = open_key(running.activation.name, running.id)
         record = self._group.machine.kv_get(key, OPEN_RUNS)
-        if record is None or running.rests_until(IN_MEMORY_S) != until_ms:
+        if record is None or running.rests_until(idle_s) != until_ms:
             return
         position = running.position().put(running.id)
         command = commands.txn(
