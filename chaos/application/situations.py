@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from quorate.chaos.application.call_observer import Call
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import VirtualCluster
@@ -39,7 +37,7 @@ class Situations:
     def changes(self) -> list[Change]:
         """Return the patches to apply while the test runs."""
         become_lost, become = Lease.become_lost, Activation.become
-        world = self._world
+        world, lost_on = self._world, self._lost_agents
 
         def lost(lease: Lease) -> None:
             for machine in world.serving() if lease.lost not in (REVOKED, STOPPED) else ():
@@ -47,16 +45,15 @@ class Situations:
                     world.reached(f"a lost {kind}")
             become_lost(lease)
 
-        def became(activation: Activation, event: LifecycleEvent, *more: Any) -> Any:
-            host = activation.host.context.group.host_id
+        def became(activation: Activation, event: LifecycleEvent) -> None:
+            host = activation.host_id
             if event is LifecycleEvent.IDLE:
                 world.reached("a passivation")
             elif event is LifecycleEvent.LOST:
-                self._lost_agents[activation.name] = host
-            elif event is LifecycleEvent.STARTED:
-                if self._lost_agents.pop(activation.name, host) != host:
-                    world.reached("a failover")
-            return become(activation, event, *more)
+                lost_on[activation.name] = host
+            elif event is LifecycleEvent.STARTED and lost_on.pop(activation.name, host) != host:
+                world.reached("a failover")
+            become(activation, event)
 
         return [(Lease, "become_lost", lost), (Activation, "become", became)]
 

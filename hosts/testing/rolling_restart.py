@@ -34,7 +34,7 @@ async def restart_when_safe(cluster: Cluster, host: Host) -> None:
             # With fewer than three voters no stop is safe, so a deploy accepts the outage.
             if len(host.configuration.voters) < 3 or (answer := await host.ok_to_stop()):
                 break
-            problems = answer.problems[0].what
+            problems = answer.problems[0].text
         if loop.time() > until:
             raise Timeout(f"host {host.id!r} was not safe to stop for {WAIT_S:g} s: {problems}")
         await asyncio.sleep(ASK_AGAIN_S)
