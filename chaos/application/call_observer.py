@@ -28,6 +28,7 @@ from quorate.hosts.agents.messaging.invocation import Invocation
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.state.agent_state import AgentState
+from quorate.hosts.model.durable import is_proxy_method
 from quorate.hosts.queues.handler_runner import Worker
 
 Role = Literal["start", "ask", "state", "write", "work", "other"]
@@ -75,8 +76,6 @@ class Call:
     work_id: str = ""
     """If the call is an attempt of a step or a job, what all its attempts have in common."""
     is_replayed: bool = False
-    only_waits: Callable[[], object] = bool
-    """Returns whether a step only waits for a child run, so that it may start again."""
     timeout_s: float = math.inf
     """The timeout that the application passed."""
 
@@ -279,7 +278,7 @@ def _work(listener: Listener) -> list[Change]:
         text = f"run {body.id}: step({name!r})"
         call = Call(_running_host(), "work", text, _source(frame), run=body.id)
         call.is_replayed = body.is_recorded(name)
-        call.text += " from the journal" if call.is_replayed else ""
+        call.text += " from the journal" * call.is_replayed
         return await _observe(listener, call, lambda: step(body, name, *args, **kwargs))
 
     async def attempted(work: StepRunner, job: RunningStep, stop: Any) -> Any:
@@ -288,8 +287,8 @@ def _work(listener: Listener) -> list[Change]:
         agent, run, journal = attrgetter("_activation.name", "_journal.id", "_journal")(work)
         text, fn = f"run {run}: attempt of {job.name!r}", getattr(job.call.fn, "__qualname__", "")
         call = Call(_running_host(), "work", text, "", agent, method=fn or "step", run=run)
-        call.work_id = f"step {journal.request_id(job.name)!r} (run of {journal.run.at_ms} ms)"
-        call.only_waits = lambda: job.waits_until_ms
+        if not is_proxy_method(job.call.fn):  # which only waits, and may start again at no cost
+            call.work_id = f"step {journal.request_id(job.name)!r} (run of {journal.run.at_ms} ms)"
         return await _observe(listener, call, lambda: attempt(work, job, stop))
 
     return [(Worker, "_call", handled), (Body, "step", stepped), (StepRunner, "_call", attempted)]

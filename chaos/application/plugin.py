@@ -145,7 +145,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     lines: list[str] = []
     missed: dict[str, list[str]] = {}
     for report in terminalreporter.getreports(""):  # a teardown's report has all properties
-        for name, value in report.user_properties if report.when == "teardown" else ():
+        properties: list[tuple[str, Any]] = report.user_properties
+        for name, value in properties if report.when == "teardown" else []:
             if name == USAGE:
                 lines.append(f"{report.nodeid}: {value}")
             elif name == NEVER_REACHED:

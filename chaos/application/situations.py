@@ -22,7 +22,8 @@ class Situations:
     """
 
     def __init__(self, cluster: VirtualCluster, *, has_faults: bool) -> None:
-        self._cluster, self._world = cluster, cluster.world
+        self._cluster = cluster
+        self._world = cluster.world
         self.has_faults = has_faults
         self._ledger = Ledger(cluster.world)
         self._lost_agents: dict[str, object] = {}
@@ -30,9 +31,12 @@ class Situations:
 
     @property
     def _is_routine(self) -> bool:
-        """Whether a deploy has begun, and nothing else has disturbed the cluster."""
-        reached = self._world.coverage
-        return bool(reached["a deploy"]) and not (self.has_faults or reached["a crash"])
+        """Whether nothing but deploys has disturbed the cluster."""
+        return not (self.has_faults or self._world.coverage["a crash"])
+
+    @property
+    def _is_checked(self) -> bool:
+        return self._is_routine and "a deploy" in self._world.coverage
 
     def changes(self) -> list[Change]:
         """Return the patches to apply while the test runs."""
@@ -41,8 +45,9 @@ class Situations:
 
         def lost(lease: Lease) -> None:
             for machine in world.serving() if lease.lost not in (REVOKED, STOPPED) else ():
-                for kind, _ in holdings(machine.live_host).get(lease, ()):
-                    world.reached(f"a lost {kind}")
+                for kind, _, held in holdings(machine.live_host):
+                    if held is lease:
+                        world.reached(f"a lost {kind}")
             become_lost(lease)
 
         def became(activation: Activation, event: LifecycleEvent) -> None:
@@ -64,17 +69,18 @@ class Situations:
         if call.work_id in self._ledger.started:
             self._world.reached("a repeated step" if call.run else "a repeated job")
         if call.work_id:
-            self._ledger.begin(call.work_id, is_checked=self._is_routine)
+            self._ledger.begin(call.work_id, is_checked=self._is_checked)
 
     def on_end(self, call: Call) -> None:
         """Count a call that failed. Under deploys alone, one with time to wait must not fail."""
-        error = call.error_class
-        if error is None:
-            return
+        error = call.error_class or BaseException
         if call.role == "work":
-            # Only an attempt that a deploy has interrupted must not be repeated.
-            is_replaced = call.host in self._cluster.nemesis.spared[1:] and not call.only_waits()
-            if issubclass(error, Exception) or (self._is_routine and not is_replaced):
+            # Work may start again after an error or the application's own cancellation. So may a
+            # job that has ended, because a later job can have the same ID.
+            is_undisturbed = self._is_routine and call.host not in self._cluster.nemesis.spared[1:]
+            if issubclass(error, Exception) or (
+                is_undisturbed and (call.error_class or not call.run)
+            ):
                 self._ledger.started.discard(call.work_id)
             return
         # These are caused by the application: by its load, an old handle, or a lock that is held.
@@ -83,5 +89,5 @@ class Situations:
             return
         self._world.reached("a failed call")
         host = self._cluster.hosts.get(call.host)
-        if self._is_routine and host and call.timeout_s >= host.settings.timeout_s:
+        if self._is_checked and host and call.timeout_s >= host.settings.timeout_s:
             self._world.find(f"{call.text} failed under deploys alone: {error.__name__}")

@@ -39,7 +39,7 @@ class Targeter:
 
     def __init__(self, cluster: VirtualCluster) -> None:
         self._cluster, self._world, self._nemesis = cluster, cluster.world, cluster.nemesis
-        self._spared = next(iter(cluster.world.machines))
+        self._spared = cluster.nemesis.spared[0]
         self._stalled_until: dict[str, float] = {}
         self._awaited: list[Callable[[Call], object]] = []
         self._have_moved: set[random.Random] = set()

@@ -56,7 +56,7 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "deploys": ("deploy",),
 }
 """Groups of faults that a test can name, in addition to single kinds."""
-FAULTS |= THRESHOLDS  # not in "all", so that existing tests keep their faults
+FAULTS.update(THRESHOLDS)  # not in "all", so that existing tests keep their faults
 PER_S = 0.5
 PLAN_S = 3600.0
 """The length of the fault schedule, which exceeds that of any test."""
@@ -428,7 +428,6 @@ class VirtualCluster(Cluster):
 
     def end_process(self, host: Host) -> None:
         """End the user's code on a host and disconnect it. `host.kill()` must follow."""
-        self.world.reached("a crash")
         self.loop.processes.kill(self.loop.processes.of(host))
         self._on_ended(host)
         self.nemesis.chosen.pop(host.id, None)

@@ -72,8 +72,9 @@ class VirtualRun(RunningCluster, ChosenFaults):
             warnings.warn(MISSING, stacklevel=1)
         super().__init__(cluster.loop, cluster)
         self.seed = seed
+        self._nemesis = cluster.nemesis
         self._guard = InvariantChecker(cluster.world)
-        self._began = self._calmed = self._is_recovering = self._has_chosen = False
+        self._began = self._calmed = self._is_recovering = False
         self._runs = 0
         self.faults = Injection(cluster, kinds_of(nemesis), per_s, self._programs.is_used)
         self.without_faults: list[str] = []
@@ -178,8 +179,8 @@ class VirtualRun(RunningCluster, ChosenFaults):
         return self.cluster.world.machines
 
     def _choose(self, *words: str) -> None:
-        self.faults.situations.has_faults = self._has_chosen = True
-        self.cluster.nemesis.note(*words)
+        self.faults.situations.has_faults = True
+        self._nemesis.note(*words)
 
     async def _set_links(self, pairs: list[tuple[str, str]], delay_ms: int | None) -> None:
         network = self.cluster.world.network
@@ -194,7 +195,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
             link = network.links[pair]
             network.unblock(link)
             inject(link)
-            self.cluster.nemesis.chosen[pair] = functools.partial(inject, link)
+            self._nemesis.chosen[pair] = functools.partial(inject, link)
 
     async def _target(self, verb: str, host: str) -> SharedMachine:
         """Announce an action, and return the machine once its pending kills and starts are done."""
@@ -212,13 +213,13 @@ class VirtualRun(RunningCluster, ChosenFaults):
         """
         machine = await self._target("pause", host)
         if host in self.hosts:
-            self.cluster.nemesis.chosen[host] = machine.pause
+            self._nemesis.chosen[host] = machine.pause
             machine.pause()
 
     async def heal(self) -> None:
         """Restore all links and resume paused hosts. Hosts that are down stay down."""
-        self.cluster.nemesis.note("heal")
-        self.cluster.nemesis.chosen.clear()
+        self._nemesis.note("heal")
+        self._nemesis.chosen.clear()
         self.cluster.world.network.heal()
         for machine in self.cluster.world.machines.values():
             machine.resume()
@@ -230,7 +231,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
             host: The ID of the host.
         """
         machine = await self._target("kill", host)
-        self.cluster.nemesis.out.add(host)
+        self._nemesis.out.add(host)
         machine.kill()
         await machine.settled()
 
@@ -241,7 +242,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
             host: The ID of the host.
         """
         await self._target("stop", host)
-        self.cluster.nemesis.out.add(host)
+        self._nemesis.out.add(host)
         if host in self.hosts:
             await self.cluster.stop_host(host)
 
@@ -256,8 +257,8 @@ class VirtualRun(RunningCluster, ChosenFaults):
             self.cluster.hosts = RunningHosts(self.cluster.hosts)
             return
         machine = await self._target("start", host)
-        self.cluster.nemesis.out.discard(host)
-        self.cluster.nemesis.start(machine)
+        self._nemesis.out.discard(host)
+        self._nemesis.start(machine)
         await machine.settled()
 
     def end(self) -> None:
@@ -266,7 +267,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
             self.loop.close()
         else:
             self.cluster.loop.processes.cancel_test_tasks()
-            if self._has_chosen:  # a paused host could not stop
+            if self._nemesis.chosen:  # a paused host could not stop
                 self.loop.run_until_complete(self.heal())
             super().end()
 
@@ -301,10 +302,10 @@ class VirtualRun(RunningCluster, ChosenFaults):
             TimeoutError: The hosts did not restart in time.
         """
         self._calmed = True
-        if self._has_chosen:
-            self.cluster.nemesis.chosen.clear()
-            self.cluster.nemesis.out.clear()
-            self.cluster.nemesis.calm()
+        if self._nemesis.chosen or self._nemesis.out:
+            self._nemesis.chosen.clear()
+            self._nemesis.out.clear()
+            self._nemesis.calm()
         self.faults.calm()
         await self._recover(timeout)
 

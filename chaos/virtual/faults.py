@@ -296,4 +296,5 @@ KINDS: dict[str, Kind] = {**USUAL, **LOSSES}
 
 def possible(kinds: Sequence[str], hosts: int) -> tuple[str, ...]:
     """Omit the faults that need more hosts: one host has no links, and no copy of its disk."""
-    return tuple(kind for kind in kinds if hosts > 1 or kind not in (*LINKS, *LOSSES, *ROLLBACKS))
+    of_clusters = (*LINKS, *LOSSES, *ROLLBACKS, "lose_lease", "deploy")
+    return tuple(kind for kind in kinds if hosts > 1 or kind not in of_clusters)

@@ -11,7 +11,8 @@ import random
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from typing import TYPE_CHECKING
+from itertools import chain
+from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import QuorateError
 from quorate.core.group.leases import Lease
@@ -28,53 +29,46 @@ RUN_IDLE_S = 0.1
 """A run is unloaded if it has waited this long, and will wait as long again."""
 
 
-def holdings(host: Host) -> dict[Lease, list[tuple[str, str]]]:
-    """Return the kinds and names of the locks, elections and names that a host holds, by lease."""
-    runtime = host.runtime
-    registry = runtime.registry
-    held = [
-        (claim._lease, claim.kind, claim.name)
-        for claims in runtime.claims.by_lease.values()
-        for claim in claims
-        if claim._token
+def holdings(host: Host) -> list[tuple[str, str, Lease | None]]:
+    """List the kind, name and lease of each lock, election and name that a host holds."""
+    registry = host.runtime.registry
+    claims = chain(*host.runtime.claims.by_lease.values())
+    return [
+        *((claim.kind, claim.name, claim._lease) for claim in claims if claim._token),
+        *(("name", *binding) for binding in registry._leased_names.items()),
+        *(("name", name, keeper._lease) for name, keeper in registry._keepers.items()),
     ]
-    held += [(lease, "name", name) for name, lease in registry._leased_names.items()]
-    held += [(one._lease, "name", name) for name, one in registry._keepers.items() if one._epoch]
-    by_lease: dict[Lease, list[tuple[str, str]]] = {}
-    for lease, *what in sorted(held, key=lambda row: row[1:]):  # a set has no repeatable order
-        if lease is not None:
-            by_lease.setdefault(lease, []).append((what[0], what[1]))
-    return by_lease
 
 
 def lose_lease(nemesis: SharedNemesis, rng: random.Random) -> None:
     """Isolate or pause a holder until its lease has expired. No kill rescues it meanwhile."""
     world = nemesis.world
-    holders = [
-        (machine, lease, held[0])
+    holders = sorted(  # because a set of claims has no repeatable order
+        (machine.id, kind, name, lease.ttl)
         for machine in world.serving()
-        for lease, held in holdings(machine.live_host).items()
-        if not lease.lost and machine.id not in nemesis.spared[1:]
-    ]
-    if not holders or not world.network.links or world.now < nemesis.next_lease_loss_s:
+        for kind, name, lease in holdings(machine.live_host)
+        if lease and not lease.lost and machine.id not in nemesis.spared[1:]
+    )
+    if not holders or world.now < nemesis.next_lease_loss_s:
         return
-    first_weight = 1 if nemesis.next_lease_loss_s else TEST_HOST_WEIGHT
-    weights = [first_weight if holder[0].id in nemesis.spared else 1 for holder in holders]
-    ((machine, lease, (kind, name)),) = rng.choices(holders, weights)
+    if not nemesis.next_lease_loss_s:
+        holders += [holder for holder in holders if holder[0] in nemesis.spared] * TEST_HOST_WEIGHT
+    host_id, kind, name, ttl_s = rng.choice(holders)
+    machine = world.machines[host_id]
     # If the holder is the Raft leader, its successor starts the TTL again.
-    for_s = lease.ttl * rng.uniform(1.02, 1.2) + 2 * machine.live_host.settings.election_max_s
+    for_s = ttl_s * rng.uniform(1.02, 1.2) + 2 * machine.live_host.settings.election_max_s
     nemesis.next_lease_loss_s = world.now + 1.5 * for_s  # the application needs time to recover
-    links = world.network.of(machine.id)
+    links = world.network.of(host_id)
     verb, begin = "isolate", partial(world.network.block_all, links, rng.random())
     end = partial(world.network.unblock_all, links)
-    if machine.id not in nemesis.spared and rng.random() < PAUSE_PROBABILITY:
+    if host_id not in nemesis.spared and rng.random() < PAUSE_PROBABILITY:
         verb, begin, end = "pause", machine.pause, machine.resume
-    nemesis.note(f"{verb} {machine.id} for {for_s:.1f} s, so that it loses {kind} {name!r}")
-    nemesis.lease_victim = machine.id, begin
+    nemesis.note(f"{verb} {host_id} for {for_s:.1f} s, so that it loses {kind} {name!r}")
+    nemesis.lease_victim = host_id, begin
     begin()
 
     def repair() -> None:
-        nemesis.note(f"end the fault of {machine.id}")
+        nemesis.note(f"end the fault of {host_id}")
         nemesis.lease_victim = None
         end()
 
@@ -103,22 +97,21 @@ def unload(nemesis: SharedNemesis, rng: random.Random) -> None:
 def deploy(nemesis: SharedNemesis, rng: random.Random) -> None:
     """Restart the hosts one at a time. The test's host is drained instead, and keeps running."""
     cluster = nemesis.cluster
-    if cluster.deploying.locked() or not nemesis.world.network.links:
+    if cluster.deploying.locked():
         return
     nemesis.note("deploy")
 
     async def roll() -> None:
         async with cluster.deploying:
-            for host_id in rng.sample(sorted(cluster.hosts), len(cluster.hosts)):
-                host = cluster.hosts.get(host_id)
-                if host is None or nemesis.over:
-                    continue
+            for host in rng.sample(list(cluster.hosts.values()), len(cluster.hosts)):
+                if nemesis.over:
+                    return
                 with suppress(QuorateError):  # another fault has prevented this step
-                    await cluster.replace(host, is_drained=host_id == nemesis.spared[0])
+                    await cluster.replace(host, is_drained=host.id == nemesis.spared[0])
 
     asyncio.Task(roll(), loop=cluster.loop, context=Context())  # it belongs to no host
 
 
-THRESHOLDS = {"lose_lease": lose_lease, "unload": unload, "deploy": deploy}
+THRESHOLDS: dict[str, Any] = {"lose_lease": lose_lease, "unload": unload, "deploy": deploy}
 SHARES = {"lose_lease": 6, "unload": 6, "deploy": 1}
 """How often each kind looks for a victim, relative to the others."""
