@@ -111,8 +111,12 @@ class Injection:
             note(*words)
             self.timeline.note(*words)
 
-        observers = (*observing(self), *self.situations.changes())
-        return [(transcript, "note", noted), *observers, *self._targeter.changes()]
+        return [
+            (transcript, "note", noted),
+            *observing(self),
+            *self.situations.changes(),
+            *self._targeter.changes(),
+        ]
 
     def begin(self) -> None:
         """Inject faults until `calm` is called."""

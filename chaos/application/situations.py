@@ -36,6 +36,7 @@ class Situations:
 
     @property
     def _is_checked(self) -> bool:
+        """Whether a deploy has begun, and must be invisible."""
         return self._is_routine and "a deploy" in self._world.coverage
 
     def changes(self) -> list[Change]:

@@ -217,8 +217,7 @@ class Targeter:
         nemesis, machine = self._nemesis, self._world.machines[host_id]
         if machine.incarnation is not None and nemesis.may_stop(host_id):
             nemesis.note(f"kill {host_id} {why}".strip())
-            nemesis.kill(machine)
-            nemesis.later(*for_s, rng, lambda: nemesis.start(machine))
+            nemesis.crash(machine, *for_s, rng)
 
     def _stall(self, host_id: str, seconds: float) -> None:
         self._nemesis.note(f"stall the replication from {host_id} for {seconds:.1f} s")

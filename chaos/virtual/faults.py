@@ -28,8 +28,7 @@ def kill_leader(nemesis: Nemesis, rng: random.Random) -> None:
 def _kill(nemesis: Nemesis, rng: random.Random, machine: Machine | None) -> None:
     if machine is not None:
         nemesis.note("kill", machine.id)
-        nemesis.kill(machine)
-        nemesis.later(0.02, 2.0, rng, lambda: nemesis.start(machine))
+        nemesis.crash(machine, 0.02, 2.0, rng)
 
 
 def kill_some(nemesis: Nemesis, rng: random.Random) -> None:
@@ -38,16 +37,14 @@ def kill_some(nemesis: Nemesis, rng: random.Random) -> None:
     chosen = rng.sample(running, rng.randint(0, len(running)))
     nemesis.note("kill", "+".join(machine.id for machine in chosen))
     for machine in chosen:
-        nemesis.kill(machine)
-        nemesis.later(0.05, 2.5, rng, lambda machine=machine: nemesis.start(machine))
+        nemesis.crash(machine, 0.05, 2.5, rng)
 
 
 def kill_all(nemesis: Nemesis, rng: random.Random) -> None:
     """Kill all hosts at once, as in a power failure."""
     nemesis.note("kill all")
     for machine in nemesis.world.running():
-        nemesis.kill(machine)
-        nemesis.later(0.1, 1.0, rng, lambda machine=machine: nemesis.start(machine))
+        nemesis.crash(machine, 0.1, 1.0, rng)
 
 
 def pause(nemesis: Nemesis, rng: random.Random) -> None:
@@ -200,8 +197,7 @@ def clock(nemesis: Nemesis, rng: random.Random) -> None:
     machine.hardware.jump(seconds)
     if rng.random() < 0.4 and machine.running:
         nemesis.note("kill", machine.id)
-        nemesis.kill(machine)
-        nemesis.later(0.02, 0.5, rng, lambda: nemesis.start(machine))
+        nemesis.crash(machine, 0.02, 0.5, rng)
     nemesis.later(0.5, 4.0, rng, machine.hardware.repair)
 
 

@@ -121,6 +121,11 @@ class Nemesis:
                 listener.on_killed(machine)
             machine.kill()
 
+    def crash(self, machine: Machine, low_s: float, high_s: float, rng: random.Random) -> None:
+        """Kill the process on `machine`, and start another after a random delay."""
+        self.kill(machine)
+        self.later(low_s, high_s, rng, lambda: self.start(machine))
+
     def pause(self, machine: Machine) -> None:
         """Pause the process on `machine`."""
         self.note("pause", machine.id)

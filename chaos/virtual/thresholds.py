@@ -15,6 +15,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import QuorateError
+from quorate.core.group.lease_validity import DRIFT_RATIO
 from quorate.core.group.leases import Lease
 from quorate.hosts.host import Host
 
@@ -25,6 +26,8 @@ PAUSE_PROBABILITY = 0.5
 """How often a holder is paused instead of isolated. A pause also meets a lock that is brief."""
 TEST_HOST_WEIGHT = 8
 """The test's host is the likeliest first victim. A kill of any other host would hide the loss."""
+CHECK_SHARE = 0.1
+"""After this share of the TTL, a fault ends if its victim has released what it held."""
 RUN_IDLE_S = 0.1
 """A run is unloaded if it has waited this long, and will wait as long again."""
 
@@ -55,24 +58,34 @@ def lose_lease(nemesis: SharedNemesis, rng: random.Random) -> None:
         holders += [holder for holder in holders if holder[0] in nemesis.spared] * TEST_HOST_WEIGHT
     host_id, kind, name, ttl_s = rng.choice(holders)
     machine = world.machines[host_id]
+    host = machine.live_host
     # If the holder is the Raft leader, its successor starts the TTL again.
-    for_s = ttl_s * rng.uniform(1.02, 1.2) + 2 * machine.live_host.settings.election_max_s
-    nemesis.next_lease_loss_s = world.now + 1.5 * for_s  # the application needs time to recover
+    for_s = ttl_s * (1 + DRIFT_RATIO) + 2 * host.settings.election_max_s
     links = world.network.of(host_id)
-    verb, begin = "isolate", partial(world.network.block_all, links, rng.random())
+    verb = "isolate"
+    begin = partial(world.network.block_all, links, rng.random())
     end = partial(world.network.unblock_all, links)
     if host_id not in nemesis.spared and rng.random() < PAUSE_PROBABILITY:
         verb, begin, end = "pause", machine.pause, machine.resume
-    nemesis.note(f"{verb} {host_id} for {for_s:.1f} s, so that it loses {kind} {name!r}")
+    nemesis.note(f"{verb} {host_id} until it loses {kind} {name!r}")
     nemesis.lease_victim = host_id, begin
+    nemesis.next_lease_loss_s = world.now + 1.5 * for_s  # the application needs time to recover
     begin()
 
     def repair() -> None:
-        nemesis.note(f"end the fault of {host_id}")
+        nemesis.note("heal", verb, host_id)
         nemesis.lease_victim = None
         end()
 
-    nemesis.later(for_s, for_s, rng, repair)
+    def check() -> None:
+        if any(held[1] == name for held in holdings(host)):
+            nemesis.later(for_s - check_s, for_s, rng, repair)
+        else:  # it has released a brief lock, so try another holder
+            nemesis.next_lease_loss_s = world.now
+            repair()
+
+    check_s = ttl_s * CHECK_SHARE
+    nemesis.later(check_s, check_s, rng, check)
 
 
 def unload(nemesis: SharedNemesis, rng: random.Random) -> None:

@@ -112,8 +112,7 @@ class Faults:
         nemesis.note("kill", "+".join(machine.id for machine in machines))
         self._outage(down_s + 0.5)
         for machine in machines:
-            nemesis.kill(machine)
-            nemesis.later(down_s, down_s + 0.5, rng, lambda one=machine: nemesis.start(one))
+            nemesis.crash(machine, down_s, down_s + 0.5, rng)
 
     def _restart_one(self, nemesis: Nemesis, rng: random.Random) -> None:
         if serving := self._serving():

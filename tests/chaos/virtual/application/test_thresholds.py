@@ -114,6 +114,20 @@ def test_a_holder_loses_its_lock_despite_other_repairs(holder, ttl, seed):
         assert "a lost lock" not in run.never_reached
 
 
+def test_a_lock_that_is_held_briefly_is_lost_too():
+    async def hold(host):
+        while True:
+            with suppress(quorate.Unavailable):
+                async with host.lock("export", ttl=3):
+                    await asyncio.sleep(0.1)
+            await asyncio.sleep(0.3)
+
+    with simulated("leases") as run:
+        run.on_start(hold)
+        with pytest.raises(quorate.LockLost):
+            run.run(asyncio.sleep(15))
+
+
 def test_unloads_alone_discard_attributes_and_replay_runs():
     async def scenario():
         host = run.hosts["a"]
