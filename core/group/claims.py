@@ -286,6 +286,7 @@ class Claim:
 
     async def _leave(self, raised: type[BaseException] | None) -> None:
         """Release the claim at the end of the block, and raise `LockLost` if it was lost."""
+        why = self._lease and self._lease.lost
         if self._lease is not None:
             self._lease.no_longer(self._on_lost)
         try:
@@ -294,6 +295,8 @@ class Claim:
             release = self._give_up()
         if error is not None:
             raise error
+        if why and raised is None:  # after a pause, the block can end before the lease's timer runs
+            raise LockLost(f"{self.kind} {self.name!r} is lost: {why}")
         await self._wait_released(release)
 
     def _on_lost(self, why: str) -> None:

@@ -67,6 +67,21 @@ async def test_a_paused_host_continues_after_heal_and_can_be_left_paused(quorate
 
 
 @virtual
+@pytest.mark.parametrize("pause_s", [0.5, 3])
+async def test_a_block_that_ends_at_once_after_a_pause_learns_of_its_loss(quorate_cluster, pause_s):
+    async def export():
+        async with quorate_cluster.hosts["b"].lock("export", ttl=2):
+            await quorate_cluster.pause("b")
+            await asyncio.sleep(0)
+
+    holder = quorate_cluster.spawn("b", export())
+    await asyncio.sleep(pause_s)
+    await quorate_cluster.heal()
+    await asyncio.wait([holder])
+    assert isinstance(holder.exception(), quorate.LockLost if pause_s > 2 else type(None))
+
+
+@virtual
 @pytest.mark.parametrize(("verb", "cleans_up"), [("kill", False), ("stop", True)])
 def test_a_host_stays_down_until_start_or_calm(quorate_cluster, verb, cleans_up):
     cleaned = []
