@@ -7,7 +7,7 @@ from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.routine.workload import Ledger
 from quorate.chaos.virtual.thresholds import holdings
-from quorate.core.errors import BreakerOpen, Overloaded, Stopped, Timeout, Unavailable
+from quorate.core.errors import BreakerOpen, LockLost, Overloaded, Stopped, Timeout, Unavailable
 from quorate.core.group.leases import REVOKED, STOPPED, Lease
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.model.lifecycle import LifecycleEvent
@@ -84,6 +84,8 @@ class Situations:
             ):
                 self._ledger.started.discard(call.work_id)
             return
+        if error is LockLost and call.text.startswith("lock"):  # before the lease's listeners knew
+            self._world.reached("a lost lock")
         # These are caused by the application: by its load, an old handle, or a lock that is held.
         is_own = issubclass(error, Overloaded | BreakerOpen | Stopped)
         if is_own or not issubclass(error, Unavailable) or (error, call.role) == (Timeout, "other"):

@@ -11,6 +11,7 @@ import asyncio
 import math
 import random
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from pathlib import Path
@@ -20,14 +21,15 @@ from quorate.chaos.patches import changed
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
 from quorate.chaos.virtual.loop import Act, IncarnationLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
-from quorate.chaos.virtual.nemesis import FaultSpec, Kind, Nemesis, plan
+from quorate.chaos.virtual.nemesis import Kind, plan
 from quorate.chaos.virtual.processes import HostProcess, Processes
+from quorate.chaos.virtual.shared_nemesis import SharedNemesis
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.task_cleanup import GeneratorTracker
 from quorate.chaos.virtual.thresholds import THRESHOLDS
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import HOST_IDS, World
-from quorate.core.errors import ConfigError, UsageError
+from quorate.core.errors import ConfigError, QuorateError, UsageError
 from quorate.hosts.host import Host
 from quorate.hosts.testing.cluster import Cluster
 from quorate.hosts.testing.cluster_programs import HostPrograms
@@ -272,49 +274,6 @@ class RunningHosts(dict[str, Host]):
         )
 
 
-class SharedNemesis(Nemesis):
-    """A nemesis that spares the test's host, and whose repairs do not end longer faults."""
-
-    def __init__(self, cluster: VirtualCluster, faults: Sequence[FaultSpec]) -> None:
-        super().__init__(cluster.world, faults, FAULTS)
-        self.cluster = cluster
-        self.spared = list(cluster.world.machines)[:1]
-        """The test's host, followed by the host that a deploy is replacing."""
-        self.chosen: dict[object, Callable[[], object]] = {}
-        """The test's own faults, by link or host, as functions that inject them again."""
-        self.lease_victim: tuple[str, Callable[[], object]] | None = None
-        """The host that is losing a lease, and the function that injects its fault again."""
-        self.next_lease_loss_s = 0.0
-
-    def may_stop(self, host_id: str) -> bool:
-        """Return whether a fault may kill or pause a host."""
-        return host_id not in (*self.spared, *(self.lease_victim or ()))
-
-    def pause(self, machine: Machine) -> None:
-        if self.may_stop(machine.id):
-            super().pause(machine)
-
-    def kill(self, machine: Machine) -> None:
-        if self.may_stop(machine.id):
-            super().kill(machine)
-
-    def later(
-        self, low_s: float, high_s: float, rng: random.Random, act: Callable[[], object]
-    ) -> None:
-        super().later(low_s, high_s, rng, lambda: (act(), self._keep_long_faults()))
-
-    def calm(self) -> None:
-        self.lease_victim = None
-        super().calm()
-        self._keep_long_faults()
-
-    def _keep_long_faults(self) -> None:
-        for inject in self.chosen.values():
-            inject()
-        if self.lease_victim:
-            self.lease_victim[1]()
-
-
 class VirtualCluster(Cluster):
     """A `Cluster` whose network, disks and time are simulated.
 
@@ -372,7 +331,7 @@ class VirtualCluster(Cluster):
             self._machine(host_id)
         kinds = possible(kinds_of(nemesis), count)
         schedule = plan(seed, kinds, per_s, PLAN_S) if per_s else ()
-        self.nemesis = SharedNemesis(self, schedule)
+        self.nemesis = SharedNemesis(world, schedule, FAULTS, self._begin_deploy)
         self.deploying = asyncio.Lock()
         """Held during a rolling restart, because two at once could stop a majority."""
 
@@ -448,6 +407,21 @@ class VirtualCluster(Cluster):
             self._on_ended(taken)
         # Otherwise the network reconnects the idle machine, and its next host gets no handshake.
         self._machine(taken.id).unplug()
+
+    def _begin_deploy(self, rng: random.Random) -> None:
+        """Restart the hosts one at a time. The test's host is drained instead."""
+
+        async def roll() -> None:
+            async with self.deploying:
+                for host in rng.sample(list(self.hosts.values()), len(self.hosts)):
+                    if self.nemesis.over:
+                        return
+                    with suppress(QuorateError):  # another fault has prevented this step
+                        await self.replace(host, is_drained=host.id == self.nemesis.spared[0])
+
+        if not self.deploying.locked():
+            self.nemesis.note("deploy")
+            asyncio.Task(roll(), loop=self.loop, context=Context())  # it belongs to no host
 
     async def replace(self, host: Host, *, is_drained: bool = False) -> None:
         """Perform one step of a deploy, during which faults neither kill nor pause the host.

@@ -6,21 +6,15 @@ Each looks for a victim in the running hosts, and does nothing if there is none.
 
 from __future__ import annotations
 
-import asyncio
 import random
-from contextlib import suppress
-from contextvars import Context
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from quorate.core.errors import QuorateError
+from quorate.chaos.virtual.shared_nemesis import SharedNemesis
 from quorate.core.group.lease_validity import DRIFT_RATIO
 from quorate.core.group.leases import Lease
 from quorate.hosts.host import Host
-
-if TYPE_CHECKING:
-    from quorate.chaos.virtual.cluster import SharedNemesis
 
 PAUSE_PROBABILITY = 0.5
 """How often a holder is paused instead of isolated. A pause also meets a lock that is brief."""
@@ -108,21 +102,8 @@ def unload(nemesis: SharedNemesis, rng: random.Random) -> None:
 
 
 def deploy(nemesis: SharedNemesis, rng: random.Random) -> None:
-    """Restart the hosts one at a time. The test's host is drained instead, and keeps running."""
-    cluster = nemesis.cluster
-    if cluster.deploying.locked():
-        return
-    nemesis.note("deploy")
-
-    async def roll() -> None:
-        async with cluster.deploying:
-            for host in rng.sample(list(cluster.hosts.values()), len(cluster.hosts)):
-                if nemesis.over:
-                    return
-                with suppress(QuorateError):  # another fault has prevented this step
-                    await cluster.replace(host, is_drained=host.id == nemesis.spared[0])
-
-    asyncio.Task(roll(), loop=cluster.loop, context=Context())  # it belongs to no host
+    """Begin a rolling restart, unless one is in progress."""
+    nemesis.deploy(rng)
 
 
 THRESHOLDS: dict[str, Any] = {"lose_lease": lose_lease, "unload": unload, "deploy": deploy}

@@ -126,6 +126,7 @@ def test_a_lock_that_is_held_briefly_is_lost_too():
         run.on_start(hold)
         with pytest.raises(quorate.LockLost):
             run.run(asyncio.sleep(15))
+        assert "a lost lock" not in run.never_reached
 
 
 def test_unloads_alone_discard_attributes_and_replay_runs():
