@@ -151,7 +151,9 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
                 lines.append(f"{report.nodeid}: {value}")
             elif name == NEVER_REACHED:
                 test, situations = value
-                missed[test] = [one for one in missed.get(test, situations) if one in situations]
+                missed[test] = [
+                    one for one in missed.setdefault(test, situations) if one in situations
+                ]
     lines += [f"{test} never reached: {', '.join(left) or '-'}" for test, left in missed.items()]
     if lines:
         terminalreporter.write_sep("-", "quorate")
