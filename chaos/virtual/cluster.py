@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from pathlib import Path
@@ -20,17 +22,20 @@ from quorate.chaos.patches import changed
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
 from quorate.chaos.virtual.loop import Act, IncarnationLoop
 from quorate.chaos.virtual.machine import PLACE, Machine
-from quorate.chaos.virtual.nemesis import Kind, Nemesis, plan
+from quorate.chaos.virtual.nemesis import Kind, plan
 from quorate.chaos.virtual.processes import HostProcess, Processes
+from quorate.chaos.virtual.shared_nemesis import SharedNemesis
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.task_cleanup import GeneratorTracker
+from quorate.chaos.virtual.thresholds import THRESHOLDS
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.time_skip import skip_of
 from quorate.chaos.virtual.world import HOST_IDS, World
-from quorate.core.errors import ConfigError, UsageError
+from quorate.core.errors import ConfigError, QuorateError, UsageError
 from quorate.hosts.host import Host
 from quorate.hosts.testing.cluster import Cluster
 from quorate.hosts.testing.cluster_programs import HostPrograms
+from quorate.hosts.testing.rolling_restart import WAIT_S, restart_when_safe
 
 T = TypeVar("T")
 
@@ -50,8 +55,12 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "pauses": PAUSES,
     "clocks": tuple(CLOCKS),
     "all": tuple(FAULTS),
+    "leases": ("lose_lease",),
+    "unloads": ("unload",),
+    "deploys": ("deploy",),
 }
 """Groups of faults that a test can name, in addition to single kinds."""
+FAULTS.update(THRESHOLDS)  # not in "all", so that existing tests keep their faults
 PER_S = 0.5
 PLAN_S = 3600.0
 """The length of the fault schedule, which exceeds that of any test."""
@@ -268,18 +277,6 @@ class RunningHosts(dict[str, Host]):
         )
 
 
-class _Nemesis(Nemesis):
-    """A nemesis that never kills or pauses the first host."""
-
-    def pause(self, machine: Machine) -> None:
-        if machine.id != next(iter(self.world.machines)):
-            super().pause(machine)
-
-    def kill(self, machine: Machine) -> None:
-        if machine.id != next(iter(self.world.machines)):
-            super().kill(machine)
-
-
 class VirtualCluster(Cluster):
     """A `Cluster` whose network, disks and time are simulated.
 
@@ -337,7 +334,9 @@ class VirtualCluster(Cluster):
             self._machine(host_id)
         kinds = possible(kinds_of(nemesis), count)
         schedule = plan(seed, kinds, per_s, PLAN_S) if per_s else ()
-        self.nemesis = _Nemesis(world, schedule, FAULTS)
+        self.nemesis = SharedNemesis(world, schedule, FAULTS, self._begin_deploy)
+        self.deploying = asyncio.Lock()
+        """Held during a rolling restart, because two at once could stop a majority."""
 
     @classmethod
     def local(
@@ -381,6 +380,7 @@ class VirtualCluster(Cluster):
             kill = host.kill
 
             async def kill_with_program() -> None:
+                self.world.reached("a crash")
                 processes.kill(process)
                 self._on_ended(host)
                 await kill()
@@ -392,6 +392,7 @@ class VirtualCluster(Cluster):
         """End the user's code on a host and disconnect it. `host.kill()` must follow."""
         self.loop.processes.kill(self.loop.processes.of(host))
         self._on_ended(host)
+        self.nemesis.chosen.pop(host.id, None)
         self._machine(host.id).unplug()
 
     async def kill(self, host: Host | str) -> None:
@@ -401,6 +402,7 @@ class VirtualCluster(Cluster):
 
     async def stop_host(self, host: Host | str) -> None:
         taken = self._take(host)
+        self.nemesis.chosen.pop(taken.id, None)
         self._machine(taken.id).resume()
         try:
             await taken.stop()
@@ -408,6 +410,45 @@ class VirtualCluster(Cluster):
             self._on_ended(taken)
         # Otherwise the network reconnects the idle machine, and its next host gets no handshake.
         self._machine(taken.id).unplug()
+
+    def _begin_deploy(self, rng: random.Random) -> None:
+        """Restart the hosts one at a time. The test's host is drained instead."""
+
+        async def roll() -> None:
+            async with self.deploying:
+                for host in rng.sample(list(self.hosts.values()), len(self.hosts)):
+                    if self.nemesis.over:
+                        return
+                    with suppress(QuorateError):  # another fault has prevented this step
+                        await self.replace(host, is_drained=host.id == self.nemesis.spared[0])
+
+        if not self.deploying.locked():
+            self.nemesis.note("deploy")
+            asyncio.Task(roll(), loop=self.loop, context=Context())  # it belongs to no host
+
+    async def replace(self, host: Host, *, is_drained: bool = False) -> None:
+        """Perform one step of a deploy, during which faults neither kill nor pause the host.
+
+        Args:
+            host: The host to restart.
+            is_drained: Only move its agents away, because the test needs the host.
+
+        Raises:
+            QuorateError: The step did not succeed in time.
+        """
+        self.world.reached("a deploy")
+        self.nemesis.spared.append(host.id)
+        try:
+            await self._machine(host.id).settled()
+            self.world.transcript.note("deploy:", "drain" if is_drained else "restart", host.id)
+            if not is_drained:
+                return await restart_when_safe(self, host)
+            try:
+                await host.agents.drain()
+            finally:
+                await host.agents.undrain(timeout=WAIT_S, retry=1000)
+        finally:
+            self.nemesis.spared.pop()
 
     def _machine(self, host_id: str) -> SharedMachine:
         machines = self.world.machines
