@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol, cast
@@ -51,6 +51,8 @@ class StoreDependencies:
     """The hosts known to have the group's log up to an index on disk."""
     cut_off: Callable[[], bool]
     """Whether this host cannot reach a majority."""
+    stays_cut_off: Callable[[float], Awaitable[bool]]
+    """The same, after a host that is starting has had time to connect. Takes a call's deadline."""
     fresh_bytes: Callable[[int], bytes]
     make_future: MakeFuture
     """Creates a future on the host's event loop, without checking the caller's loop."""

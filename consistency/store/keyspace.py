@@ -119,6 +119,11 @@ class Keyspace:
         plane = self.plane
         return plane.nearest(self.homes(key), first or plane.forwarded.last(self.name, key).owner)
 
+    async def wait_for_owner(self, key: str, until: float) -> None:
+        """If no owner of the key is reachable, let a host that is starting connect first."""
+        if not self.reachable_owners(key):
+            await self.plane.context.stays_cut_off(until)
+
     def absent_holders(self, key: str) -> list[str]:
         """Return the unreachable members that may have the only copies of a key."""
         plane = self.plane
@@ -264,17 +269,17 @@ class Keyspace:
                 "--force`, which discards the state"
             )
 
-    def refuse_cut_off(self, policy: OnPartition, key: str) -> None:
+    async def refuse_cut_off(self, policy: OnPartition, key: str, until: float) -> None:
         """Raise `Partitioned` if the policy is `pause` and this host has no majority."""
-        if policy == "pause" and self.plane.context.cut_off():
+        if policy == "pause" and await self.plane.context.stays_cut_off(until):
             raise Partitioned(
                 f"{self.what(key)}: this host reaches no majority, and on_partition='pause' "
                 "rejects updates until it does; nothing was changed"
             )
 
-    def refuse_without_majority(self, key: str) -> None:
-        """Raise `NoQuorum` immediately if this host has no majority."""
-        if self.plane.context.cut_off():
+    async def refuse_without_majority(self, key: str, until: float) -> None:
+        """Raise `NoQuorum` if this host has no majority: immediately, unless it is starting."""
+        if await self.plane.context.stays_cut_off(until):
             raise NoQuorum(f"{self.what(key)}: this host reaches no majority; nothing was sent")
 
     def versions_seen(self, key: str) -> dict[int, int]:

@@ -34,6 +34,7 @@ class Listing:
         await self.ready(prefix)
         if self._core.whole:
             return self.here(prefix, after, limit)
+        await self._core.plane.context.stays_cut_off(until)  # a starting host would omit keys
         found: list[str] = []
         start: str | None = after
         while start is not None and len(found) < limit:

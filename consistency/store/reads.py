@@ -178,6 +178,7 @@ class Reads:
         core, plane = self._core, self._plane
         if core.is_home(key):
             return ReadResult(core.view(key), plane.host_id)
+        await core.wait_for_owner(key, until)
         past = core.after_own_update(key, NO_PAST)
         level: ReadLevel = "session" if past.vector else "local"
         # If this host's own update does not arrive there soon, its copy is the better answer.

@@ -31,7 +31,7 @@ class StrongReads:
     async def linearizable(self, key: str, until: float) -> View:
         """Read the last strong write, and warn if the key has a newer value."""
         core, plane = self._core, self._plane
-        self._refuse_crdt_or_minority(key, "linearizable")
+        await self._refuse_crdt_or_minority(key, "linearizable", until)
         record = await self._record(key, until)
         if core.name not in plane.shadowed.warned_reads:
             if core.is_home(key):
@@ -47,7 +47,7 @@ class StrongReads:
         `after` is the session's past. With `needs_version`, `cas` accepts the result's version.
         """
         core = self._core
-        self._refuse_crdt_or_minority(key, "latest")
+        await self._refuse_crdt_or_minority(key, "latest", until)
         if after.vector or adoption.may_be_weak_elsewhere(core, key):
             asking = adoption.owner_view(core, self._forward, key, until, after)
             _, remote = await asyncio.gather(self._record(key, until), asking)
@@ -73,10 +73,10 @@ class StrongReads:
         assert newer.version is not None
         return newer._replace(version=newer.version._replace(seq=record.version))
 
-    def _refuse_crdt_or_minority(self, key: str, level: str) -> None:
+    async def _refuse_crdt_or_minority(self, key: str, level: str, until: float) -> None:
         if (state := self._core.crdt(key)) is not None:
             raise self._crdt_error(key, state.kind, level)
-        self._core.refuse_without_majority(key)
+        await self._core.refuse_without_majority(key, until)
 
     def _crdt_error(self, key: str, kind: str, level: str) -> UsageError:
         return UsageError(

@@ -244,10 +244,11 @@ class Writes:
         core = self._core
         core.refuse_crdt(key, "update")
         self._refuse_strong_id(key, wanted)
-        core.refuse_cut_off(wanted.on_partition, key)
+        await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         if core.is_home(key):
             await self.caught_up(key, wanted.after, wanted.until)
         if not core.is_home(key):  # also if the key moved away during that wait
+            await core.wait_for_owner(key, wanted.until)
             past = wanted.after
             write = self._plane.forwarded.last(core.name, key)
             # Only a durable write on a reachable host is certain to arrive at the other owners.
@@ -283,14 +284,14 @@ class Writes:
         core, plane = self._core, self._plane
         refuse_local_options(core.what(key), wanted)
         core.refuse_crdt(key, "a strong update")
-        core.refuse_cut_off(wanted.on_partition, key)
+        await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         degraded = wanted.on_partition == "degraded"
         if degraded and wanted.request_id and await self._requests.find(core, key, wanted):
             return await self.make_here(key, made_before, wanted)
         if self.made_locally(key, wanted.request_id):
             raise _used_at_another_level(core.what(key), wanted.request_id, "a weaker level")
         try:
-            core.refuse_without_majority(key)
+            await core.refuse_without_majority(key, wanted.until)
             share = plane.clock.monotonic() + plane.left(wanted.until) * STRONG_SHARE_RATIO
             write = await attempt(wanted._replace(until=share) if degraded else wanted)
             return self._strong_receipt(wanted, write)
@@ -329,14 +330,14 @@ class Writes:
             )
         core = self._core
         core.refuse_crdt(key, "cas")
-        core.refuse_cut_off(wanted.on_partition, key)
-        core.refuse_without_majority(key)
+        await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
+        await core.refuse_without_majority(key, wanted.until)
         write = await self._group.cas(key, value, version, wanted)
         return self._strong_receipt(wanted, write)
 
     async def promote(self, key: str, wanted: UpdateRequest) -> Receipt:
         """Write strongly what a local read shows, unless the group has something newer."""
-        self._core.refuse_without_majority(key)
+        await self._core.refuse_without_majority(key, wanted.until)
         return self._strong_receipt(wanted, await self._group.promote(key, wanted))
 
     # --- CRDTs ------------------------------------------------------------------------------------
@@ -384,7 +385,7 @@ class Writes:
     async def local(self, key: str, make: Make, call: list[Any], wanted: UpdateRequest) -> Receipt:
         """Apply an update here or on the nearest owner. If no owner is reachable, store it here."""
         core = self._core
-        core.refuse_cut_off(wanted.on_partition, key)
+        await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         if not core.is_home(key):
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:

@@ -7,7 +7,7 @@ this object.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
@@ -90,6 +90,8 @@ class AgentContext:
     """Returns this host's stores, opening them if necessary."""
     cut_off: Callable[[], bool]
     """Whether this host cannot reach a majority."""
+    stays_cut_off: Callable[[float], Awaitable[bool]]
+    """The same, after a host that is starting has had time to connect. Takes a call's deadline."""
     on_problem: Callable[[str], None]
     cache: Callable[[str], Cache] | None = None
     """Returns a cache of the cluster by name. None if there are no caches."""

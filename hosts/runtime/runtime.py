@@ -294,6 +294,7 @@ class Runtime(Hooks):
         Raises `ConfigError` for an unusable address.
         """
         self.relay.start(self.group.requests.run_id)
+        self.stores.on_starting()
         await self.mesh.start()
         self.own_address.on_listening(self.mesh.address or self.settings.listen)
         settings = self.settings
@@ -711,6 +712,7 @@ def _agent_context(host: Runtime) -> AgentContext:
         members=lambda: tuple(member.id for member in host.configuration.members),
         request_handler=lambda: host.stores.request_handler,
         cut_off=host.stores.cut_off,
+        stays_cut_off=host.stores.stays_cut_off,
         on_problem=host.stores.on_problem,
         cache=host.caches.open,
         probe=host.dependencies.make_probe(),

@@ -24,6 +24,7 @@ from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
 from quorate.consistency.store.system_stores import refuse_internal_store
 from quorate.consistency.store.tombstones import TombstoneCollector
+from quorate.consistency.store.waits import Notifier
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
     CorruptStorage,
@@ -56,6 +57,8 @@ REFRESH = "stores.refresh"
 BEAT_S = 1.0
 CHECK_S = 0.05
 PROBLEMS_KEPT = 64
+START_WAIT_RATIO = 0.8
+"""How much of a call's time it may wait for a starting host. The rest is for its fallback."""
 
 
 class StoresWatcher(Watcher, Protocol):
@@ -75,6 +78,9 @@ class Stores(StoreNotifier):
         self._beat = NO_TIMER
         self._check_timer = NO_TIMER
         self._leaderless_since: float | None = host.clock.monotonic()
+        self._starting_until = 0.0
+        """Until when calls wait for the host's first links to a majority. 0 once it had them."""
+        self._started = Notifier(host.loop.create_future, host.clock, host.group.deadlines)
         self._proposing: asyncio.Task[None] | None = None
         self._ring_revision = 0
         self._checked_at: int = -1
@@ -209,6 +215,7 @@ class Stores(StoreNotifier):
             rtt_s=host.mesh.rtt,
             strong_holders=self._strong_holders,
             cut_off=self.cut_off,
+            stays_cut_off=self.stays_cut_off,
             fresh_bytes=self._fresh_bytes,
             make_future=host.loop.create_future,
             on_problem=self.on_problem,
@@ -226,6 +233,22 @@ class Stores(StoreNotifier):
         grace_s = 2 * self._host.settings.election_max_s
         return since is not None and self._host.clock.monotonic() - since > grace_s
 
+    async def stays_cut_off(self, until: float) -> bool:
+        """Like `cut_off`, but first let a host that is starting connect to its peers.
+
+        The wait ends before the deadline `until`, so that the partition policy can still apply.
+        """
+        now = self._host.clock.monotonic()
+        if now < self._starting_until and self.cut_off():
+            until = min(self._starting_until, now + (until - now) * START_WAIT_RATIO)
+            await self._started.until(lambda: not self._starting_until, until)
+        return self.cut_off()
+
+    def _check_started(self) -> None:
+        if self._host.group.quorum_reachable:
+            self._starting_until = 0.0
+            self._started.notify()
+
     def _strong_holders(self, index: int) -> tuple[str, ...]:
         host = self._host
         driver, leader = host.driver, host.group.leader
@@ -239,6 +262,9 @@ class Stores(StoreNotifier):
         return tuple(dict.fromkeys(holders))
 
     # --- events from the host ---------------------------------------------------------------------
+
+    def on_starting(self) -> None:
+        self._starting_until = self._host.clock.monotonic() + self._host.settings.leader_wait_s
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a store message. Raises `ProtocolError` if it is malformed."""
@@ -255,6 +281,7 @@ class Stores(StoreNotifier):
                 raise ProtocolError(f"host {peer!r}: {error}") from error
 
     def on_peer(self, peer: str, *, up: bool) -> None:
+        self._check_started()
         if self._open is not None:
             if not up:
                 self._open.plane.timeouts.on_failure(peer)
@@ -272,6 +299,7 @@ class Stores(StoreNotifier):
             self._on_beat()
 
     def on_configuration(self, configuration: Configuration) -> None:
+        self._check_started()
         if self._open is not None:
             self._take_members(configuration)
 
@@ -466,6 +494,7 @@ class Stores(StoreNotifier):
     def be_quiet(self, failure: QuorateError | None) -> None:
         """Stop all background work and sending. Safe to call twice."""
         self._stopped = True
+        self._started.stop()
         self._beat.cancel()
         self._check_timer.cancel()
         if self._open is not None:
@@ -474,6 +503,7 @@ class Stores(StoreNotifier):
     async def close(self, *, flush: bool) -> None:
         """Stop and close the files. With `flush`, persist the states and the log first."""
         self._stopped = True
+        self._started.stop()
         if self._open is not None:
             await self._open.close(flush=flush)
 

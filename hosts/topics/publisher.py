@@ -285,7 +285,7 @@ class Publisher:
         core, group = self._store.core, self._group
         plane = core.plane
         store_options.refuse_local_options(core.what(row.topic), request)
-        core.refuse_without_majority(row.topic)
+        await core.refuse_without_majority(row.topic, request.until)
         await self._declared.wait(request.until)
         sent = (row.put(self._background.unique()), size_of(row))
         left_s = plane.left(request.until)

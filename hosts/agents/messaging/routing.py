@@ -388,6 +388,7 @@ class MessageRouter:
         Raises `AgentNotFound`, or the error that prevents delivery.
         """
         directory = self._directory
+        await self._context.stays_cut_off(until)  # a starting host neither refuses nor stands in
         record = directory.lookup(target)
         if record is None:
             if await start_missing_agent(hold.messages(), until):

@@ -90,7 +90,7 @@ class StateReads:
             if progress.in_doubt and not holder.degraded:
                 await self._resolver.settle(until)
             if level in STRONG_READ_LEVELS and not (holder.holds or holder.degraded):
-                self._core.refuse_without_majority(key)
+                await self._core.refuse_without_majority(key, until)
                 await self._plane.strong.read(self._core.name, key, self._plane.left(until))
             if level == "linearizable":
                 found = self._strong(key, buffer)
