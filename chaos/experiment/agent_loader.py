@@ -1,13 +1,14 @@
-"""Loads the agent classes of an experiment, and validates calls to them."""
+"""Loads the agent classes and functions that an experiment names, and validates calls."""
 
 from __future__ import annotations
 
 import inspect
 import sys
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib import invalidate_caches
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 from quorate.core.class_loader import load_class
@@ -18,6 +19,30 @@ from quorate.hosts.model.classes import AgentBaseTypes, inspect_class
 from quorate.hosts.model.envelope import encode_call
 
 
+def _search_first(folder: Path) -> None:
+    if str(folder) not in sys.path:
+        sys.path.insert(0, str(folder))
+    invalidate_caches()
+
+
+def user_function(name: str, folder: Path) -> Callable[[Any], object]:
+    """Import "module:function", looking in `folder` first.
+
+    Raises:
+        UsageError: It cannot be imported, or cannot be called with one argument.
+    """
+    _search_first(folder)
+    try:
+        function = resolve_name(name)
+        inspect.signature(function).bind(None)
+    except (Exception, SystemExit) as error:
+        raise UsageError(
+            f'{name!r} must name a function of one argument, as "module:function" '
+            f"({type(error).__name__}: {error})"
+        ) from error
+    return function
+
+
 def agent_class(name: str, folder: Path) -> type[Agent]:
     """Import "module:Class", looking in `folder` first. The folder stays on `sys.path`.
 
@@ -25,9 +50,7 @@ def agent_class(name: str, folder: Path) -> type[Agent]:
         UnknownClass: The class cannot be imported, or is not an agent class.
         UsageError: The class definition is invalid.
     """
-    if str(folder) not in sys.path:
-        sys.path.insert(0, str(folder))
-    invalidate_caches()
+    _search_first(folder)
     try:
         cls = load_class(name, Agent, "quorate.Agent")
     except UnknownClass as error:

@@ -16,8 +16,10 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
+from quorate.chaos.experiment.agent_loader import user_function
 from quorate.chaos.experiment.model import Expectation, Experiment, client_operations
 from quorate.chaos.experiment.parse_expectations import STOP_MIN_S, concerns, interval_s
+from quorate.chaos.experiment.user_checks import check_calls
 from quorate.chaos.report import units
 from quorate.chaos.report.fault_spans import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
@@ -33,6 +35,8 @@ CHECKED: Final = {
     "linearizable": ("register", None, "{} strong reads agree with one order of the writes"),
 }
 """Expectations that a checker decides: its model, the anomaly that counts, and the reason."""
+SKIPPED: Final = "skipped"
+"""The verdict of an expectation that cannot apply to the cluster. It counts neither way."""
 Finding = tuple[Word, str]
 """A verdict and its reason."""
 
@@ -53,7 +57,13 @@ def evaluate(
     """
     found: list[dict[str, str]] = []
     for expectation in experiment.expectations:
-        if expectation.kind in CHECKED:
+        if expectation.function:
+            function = user_function(expectation.function, experiment.path.parent)
+            word, reason = check_calls(function, recorded.calls)
+        elif expectation.kind == "converges" and len(experiment.hosts) == 1:
+            # Not `unknown`, which would change the exit code of files that pass in 0.3.0.
+            word, reason = SKIPPED, "nothing was examined: one host has no replicas to compare"
+        elif expectation.kind in CHECKED:
             word, reason = _checked(expectation, recorded, verdicts)
         else:
             word, reason = _Timing(experiment, expectation, recorded).decide()
@@ -97,6 +107,8 @@ def _checked(expectation: Expectation, recorded: RunData, verdicts: Sequence[Ver
         count = sum(call.f in ("write", "insert") for call in done)
     if not count:
         return "unknown", "none of these operations was acknowledged"
+    if any(call.f == "call" for call in recorded.calls):
+        reason += "; your agents' state is not examined here: see `module:function holds`"
     return "held", reason.format(count)
 
 

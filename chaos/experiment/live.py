@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import asdict
 from math import inf
 from pathlib import Path
 from time import monotonic
 from typing import ClassVar
 
 from quorate.chaos.experiment import worker
-from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.run import ExperimentRun, options_for
 from quorate.chaos.live.cluster.cluster import LabCluster
 from quorate.chaos.live.cluster.links import Condition, Pair
@@ -17,6 +20,8 @@ from quorate.chaos.live.faults.fault import inject_fault
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.process.errors import LabError
+
+POLL_S = 0.01
 
 
 class LiveStage:
@@ -70,13 +75,23 @@ class _LiveRun(ExperimentRun):
     async def _act(self) -> None:
         assert self.cluster is not None, "the cluster is not open"
         self._spawn(self._report_progress())
-        timeline = self.begin(LiveStage(self.cluster))
+        timeline = self.begin(LiveStage(self.cluster), self._send)
         await self.load()
         self.progress.enter("faults", self.experiment.duration_s)
         await timeline.run(self.experiment.timeline, self.experiment.duration_s)
         await self.heal()
         await self.unload()
         await self.read_finally()
+
+    async def _load(self, host: str) -> None:
+        while self.is_unready(host):  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
+        await super()._load(host)
+
+    async def _send(self, host: str, operation: Operation, count: int) -> None:
+        fields = {"operation": asdict(operation), "count": count}
+        with suppress(LabError):  # another action has ended the host
+            await self.lab.order(host, "burst", self.experiment.duration_s, **fields)
 
 
 async def run_live(

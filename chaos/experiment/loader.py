@@ -5,12 +5,12 @@ from __future__ import annotations
 import dataclasses
 import re
 import string
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
 
 from quorate.chaos.experiment import parse_values
-from quorate.chaos.experiment.agent_loader import agent_class
+from quorate.chaos.experiment.agent_loader import agent_class, user_function
 from quorate.chaos.experiment.model import Experiment
 from quorate.chaos.experiment.parse_expectations import read_expectations
 from quorate.chaos.experiment.parse_operations import read_mix
@@ -24,8 +24,12 @@ from quorate.hosts.settings.value_checks import checked_path
 
 KEYS: Final = (
     *("description", "hosts", "duration", "seed", "replicas", "agents", "timeline", "expect"),
-    *("operations", "settings", "host_settings"),
+    *("operations", "settings", "host_settings", "on_start"),
 )
+MISPLACED: Final = [
+    key for key in KEYS if key not in ("hosts", "operations", "settings", "host_settings")
+]
+"""The top-level keys that no table has."""
 SEED_BITS_MAX: Final = 63
 NAME_CHARS_MAX: Final = 60
 MANAGED: Final = (
@@ -36,7 +40,7 @@ MANAGED: Final = (
 
 
 def load(path: str | Path) -> Experiment:
-    """Read and validate an experiment file. This imports the agent classes that it names.
+    """Read and validate an experiment file. This imports the modules that it names.
 
     Args:
         path: The TOML file.
@@ -66,24 +70,30 @@ def load(path: str | Path) -> Experiment:
         description = parse_values.string(values.get("description", ""), "description")
     if not hosts:  # everything else refers to them
         source.raise_mistakes()
-    agents = _agents(source, file.parent)
+    agents = _imported(source, "agents", agent_class, file.parent)
     mix = read_mix(source, hosts, file.parent, duration_s or 0.0)
     if "replicas" in values:
         with source.at("replicas"):
             what = f"replicas, in a cluster of {len(hosts)},"
             replicas = parse_values.integer(values["replicas"], what, 1, len(hosts))
             mix = mix and tuple(dataclasses.replace(entry, replicas=replicas) for entry in mix)
+    expectations = read_expectations(source, hosts, mix, file.parent)
+    if mix and any(expectation.function for expectation in expectations):
+        mix = tuple(dataclasses.replace(entry, is_checked=True) for entry in mix)
+    if isinstance(values.get("on_start"), str):  # one hook or a list, as in the pytest marker
+        values["on_start"] = [values["on_start"]]
     experiment = Experiment(
         name=re.sub(r"[^\w.-]+", "-", file.stem)[:NAME_CHARS_MAX],
         path=file,
         hosts=_host_settings(source, hosts),
         duration_s=duration_s or 0.0,
         operations=mix or (),
-        timeline=read_timeline(source, hosts, duration_s or float("inf")),
-        expectations=read_expectations(source, hosts, mix),
+        timeline=read_timeline(source, hosts, duration_s or float("inf"), mix),
+        expectations=expectations,
         agents=tuple(dict.fromkeys([*agents, *(one.agent for one in mix or () if one.agent)])),
         seed=seed,
         description=description,
+        on_start=tuple(_imported(source, "on_start", user_function, file.parent)),
     )
     source.raise_mistakes()
     return experiment
@@ -98,7 +108,7 @@ def _lift_misplaced(source: Source) -> None:
     if isinstance(own, dict):
         tables += [(("host_settings", h), one) for h, one in cast("dict[str, Any]", own).items()]
     for place, table in tables:
-        for key in ("description", "duration", "seed", "replicas", "agents", "timeline", "expect"):
+        for key in MISPLACED:
             if isinstance(table, dict) and key in table:
                 source.report((*place, key), f"move `{key}` above the first [table] of the file")
                 del table[key]
@@ -123,12 +133,15 @@ def _hosts(value: object) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _agents(source: Source, folder: Path) -> list[str]:
+def _imported(
+    source: Source, key: str, load: Callable[[str, Path], object], folder: Path
+) -> list[str]:
+    """Return the names in the list `key` that `load` can import, and report the others."""
     found: list[str] = []
-    with source.at("agents"):
-        for index, name in enumerate(parse_values.items(source.values.get("agents", []), "agents")):
-            with source.at("agents", index):
-                agent_class(parse_values.string(name, "an agent class"), folder)
+    with source.at(key):
+        for index, name in enumerate(parse_values.items(source.values.get(key, []), key)):
+            with source.at(key, index):
+                load(parse_values.string(name, f"an entry of {key}"), folder)
                 found.append(name)
     return found
 

@@ -26,9 +26,10 @@ ActionKind = Literal[
     "restart",
     "pause",
     "rolling-restart",
+    "burst",
 ]
 ExpectationKind = Literal[
-    "no-lost-writes", "resumes", "never-stops", "linearizable", "converges", "latency"
+    "no-lost-writes", "resumes", "never-stops", "linearizable", "converges", "latency", "function"
 ]
 
 LINK_ACTIONS: Final = ("isolate", "partition", "cut", "latency", "bandwidth")
@@ -76,6 +77,8 @@ class Operation:
     line: int = 0
     replicas: int = 3
     """The number of hosts that keep each key of the store."""
+    is_checked: bool = False
+    """Whether a call's arguments and whole result are recorded, for the user's function."""
 
 
 def client_operations(mix: Sequence[Operation], host: str) -> list[Operation]:
@@ -105,6 +108,9 @@ class Action:
     line: int = 0
     rate_kb_s: int = 0
     """The bandwidth of each direction of a link, in kilobytes per second."""
+    count: int = 0
+    """The number of calls in a `burst`, which its `operations` and their hosts share."""
+    operations: tuple[Operation, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +129,8 @@ class Expectation:
     limit_s: float | None = None
     percentile: float = 99.0
     line: int = 0
+    function: str = ""
+    """The user's function that checks the calls, as `module:function`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,3 +151,5 @@ class Experiment:
     """The agent classes to register on every host, as `module:Class`."""
     seed: int = 1
     description: str = ""
+    on_start: tuple[str, ...] = ()
+    """The hooks to run on every host that starts, as `module:function`."""

@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import difflib
+import inspect
 import math
 import re
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from quorate.chaos.experiment import parse_values
-from quorate.chaos.experiment.model import Expectation, ExpectationKind, Operation, OperationKind
+from quorate.chaos.experiment.agent_loader import user_function
+from quorate.chaos.experiment.model import (
+    ROLES,
+    Expectation,
+    ExpectationKind,
+    Operation,
+    OperationKind,
+)
 from quorate.chaos.experiment.source_text import Source
 from quorate.core.errors import UsageError
 
@@ -24,23 +33,24 @@ NOUNS: Final[dict[str, tuple[OperationKind, ...]]] = {
     "calls": ("call",),
     "operations": (),
 }
-_CALLS: Final = rf"(?:(?P<level>\S+) )?(?P<noun>{'|'.join(NOUNS)})(?: on (?P<hosts>.+?))?"
+CALLS: Final = rf"(?:(?P<level>\S+) )?(?P<noun>{'|'.join(NOUNS)})(?: on (?P<hosts>.+?))?"
 FORMS: Final[dict[ExpectationKind, tuple[str, str]]] = {
     "no-lost-writes": ("no acknowledged write is lost", "no acknowledged write is lost"),
-    "resumes": (rf"{_CALLS} resume within (?P<limit>.+)", "strong writes resume within 2 s"),
-    "never-stops": (rf"{_CALLS} never stop", "eventual writes never stop"),
+    "resumes": (rf"{CALLS} resume within (?P<limit>.+)", "strong writes resume within 2 s"),
+    "never-stops": (rf"{CALLS} never stop", "eventual writes never stop"),
     "linearizable": ("strong operations are linearizable", "strong operations are linearizable"),
     "converges": ("replicas converge(?: after (?:the )?heal(?:ing)?)?", "replicas converge"),
     "latency": (
-        rf"(?P<share>[0-9]*\.?[0-9]+) ?% of {_CALLS} take less than (?P<limit>.+)",
+        rf"(?P<share>[0-9]*\.?[0-9]+) ?% of {CALLS} take less than (?P<limit>.+)",
         "99% of local reads take less than 50 ms",
     ),
+    "function": (r"(?P<function>\S+:\S+) holds", "module:function holds"),
 }
 """For each kind of expectation, its pattern and an example."""
 
 
 def read_expectations(
-    source: Source, hosts: Sequence[str], mix: Sequence[Operation] | None
+    source: Source, hosts: Sequence[str], mix: Sequence[Operation] | None, folder: Path
 ) -> tuple[Expectation, ...]:
     """Return the valid expectations, and report the others to `source`.
 
@@ -54,6 +64,9 @@ def read_expectations(
         for index, entry in enumerate(entries):
             with source.at("expect", index):
                 expectation = parse_expectation(entry, hosts)
+                name = expectation.function
+                if name and inspect.iscoroutinefunction(user_function(name, folder)):
+                    raise UsageError(f"define {name!r} with `def`, not with `async def`")
                 if mix is not None:
                     _check_subject(expectation, mix)
                 found.append(replace(expectation, line=source.line(("expect", index))))
@@ -69,7 +82,8 @@ def parse_expectation(entry: object, hosts: Sequence[str]) -> Expectation:
             share = float(parts.get("share", 99))
             if not 0 < share <= 100:
                 raise UsageError(f"the share must be above 0% and at most 100%, not {share:g}%")
-            level, noun = parts.get("level"), parts.get("noun", "operations")
+            level = parts.get("level")
+            noun = parts.get("noun", "calls" if kind == "function" else "operations")
             return Expectation(
                 kind,
                 text,
@@ -80,6 +94,7 @@ def parse_expectation(entry: object, hosts: Sequence[str]) -> Expectation:
                 if "limit" in parts
                 else None,
                 percentile=share,
+                function=parts.get("function", ""),
             )
     examples = [example for _, example in FORMS.values()]
     near = difflib.get_close_matches(text, examples, n=1, cutoff=0.6) or examples
@@ -104,6 +119,20 @@ def interval_s(expectation: Expectation, mix: Sequence[Operation]) -> float:
     return 1 / min(rates.values(), default=math.inf)
 
 
+def operations_of(subject: Expectation, mix: Sequence[Operation]) -> tuple[Operation, ...]:
+    """Return the entries of the mix that a sentence is about. Raises `UsageError` for none."""
+    meant = tuple(one for one in mix if concerns(subject, one))
+    if not meant:
+        there = dict.fromkeys(
+            f"{one.level} {noun}" for one in mix for noun in NOUNS if one.kind in NOUNS[noun]
+        )
+        raise UsageError(f"the experiment has no such operations; it has {', '.join(there)}")
+    for host in subject.hosts:
+        if host not in ROLES and not any(host in one.hosts for one in meant):
+            raise UsageError(f"host {host!r} does not issue these operations")
+    return meant
+
+
 def _check_subject(expectation: Expectation, mix: Sequence[Operation]) -> None:
     """Refuse an expectation about operations that the experiment does not have."""
     if expectation.kind in ("no-lost-writes", "converges"):
@@ -112,14 +141,7 @@ def _check_subject(expectation: Expectation, mix: Sequence[Operation]) -> None:
     elif expectation.kind == "linearizable":
         if not any(one.level == "linearizable" for one in mix):
             raise UsageError('this expectation needs an operation with read = "linearizable"')
-    elif not (meant := [one for one in mix if concerns(expectation, one)]):
-        there = dict.fromkeys(
-            f"{one.level} {noun}" for one in mix for noun in NOUNS if one.kind in NOUNS[noun]
-        )
-        raise UsageError(f"the experiment has no such operations; it has {', '.join(there)}")
-    elif idle := [h for h in expectation.hosts if not any(h in one.hosts for one in meant)]:
-        raise UsageError(f"host {idle[0]!r} does not issue these operations")
-    elif expectation.kind != "latency":
+    elif operations_of(expectation, mix) and expectation.kind in ("resumes", "never-stops"):
         limit_s, apart_s = expectation.limit_s or STOP_MIN_S, interval_s(expectation, mix)
         if apart_s > limit_s:
             raise UsageError(

@@ -9,11 +9,22 @@ from functools import partial
 from typing import Final, cast
 
 from quorate.chaos.experiment import parse_values
-from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action, ActionKind
+from quorate.chaos.experiment.model import (
+    DISK_ACTIONS,
+    LINK_ACTIONS,
+    ROLES,
+    Action,
+    ActionKind,
+    Expectation,
+    Operation,
+)
+from quorate.chaos.experiment.parse_expectations import CALLS, NOUNS, operations_of
+from quorate.chaos.experiment.parse_operations import OPERATIONS_MAX
 from quorate.chaos.experiment.source_text import Source
 from quorate.core.errors import UsageError
 
 ACTIONS_MAX: Final = 1000
+BURST_CALLS_MAX: Final = 10_000
 SYNC_DELAY_MAX_S: Final = 10.0
 """A delayed sync outlasts the end of its fault, and must not hold up the final reads."""
 ENTRY: Final = re.compile(
@@ -40,6 +51,7 @@ FORMS: Final = {
     "restart": (r"(.+)", "restart HOSTS"),
     "pause": (r"(.+)", "pause HOSTS"),
     "rolling-restart": (r"(.*)", "rolling-restart [HOSTS]"),
+    "send": (rf"a burst of ([0-9][0-9,]*) {CALLS}", "send a burst of NUMBER OPERATIONS [on HOSTS]"),
 }
 """For each verb, the pattern of what follows it, and its form for messages."""
 KINDS: Final = {
@@ -47,12 +59,18 @@ KINDS: Final = {
     "limit": "bandwidth",
     "slow": "slow-disk",
     "stall": "stalled-disk",
+    "send": "burst",
 }
 """The kinds of action that are not named after their verb."""
 
 
-def read_timeline(source: Source, hosts: Sequence[str], duration_s: float) -> tuple[Action, ...]:
-    """Return the valid actions in order of time, and report the others to `source`."""
+def read_timeline(
+    source: Source, hosts: Sequence[str], duration_s: float, mix: Sequence[Operation] | None
+) -> tuple[Action, ...]:
+    """Return the valid actions in order of time, and report the others to `source`.
+
+    `mix` is None if the operations have mistakes of their own.
+    """
     found: list[tuple[int, Action]] = []
     entries: list[object] = []
     with source.at("timeline"):
@@ -62,9 +80,11 @@ def read_timeline(source: Source, hosts: Sequence[str], duration_s: float) -> tu
         entries = listed
     for index, entry in enumerate(entries):
         with source.at("timeline", index):
-            action = parse_action(entry, hosts)
+            action = parse_action(entry, hosts, mix)
             _check_time(action, duration_s)
             found.append((index, replace(action, line=source.line(("timeline", index)))))
+    if sum(action.count for _, action in found) > OPERATIONS_MAX:
+        source.report(("timeline",), f"the bursts may add up to {OPERATIONS_MAX:,} calls at most")
     found.sort(key=lambda entry: entry[1].at_s)
     if len(found) == len(entries):  # a missing action would make later ones look wrong
         for position, (index, action) in enumerate(found):
@@ -73,7 +93,9 @@ def read_timeline(source: Source, hosts: Sequence[str], duration_s: float) -> tu
     return tuple(action for _, action in found)
 
 
-def parse_action(entry: object, hosts: Sequence[str]) -> Action:
+def parse_action(
+    entry: object, hosts: Sequence[str], mix: Sequence[Operation] | None = None
+) -> Action:
     """Parse one entry of the timeline. Raises `UsageError`."""
     text = parse_values.sentence(entry, "an entry of the timeline")
     text = text.replace("rolling restart", "rolling-restart")
@@ -88,7 +110,7 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
     pattern, form = FORMS[verb]
     rest = re.fullmatch(pattern, parts[3])
     usage = f'write "at TIME {form}", not {text!r}'
-    if rest is None or (for_s is not None and verb in ("heal", "start")):
+    if rest is None or (for_s is not None and verb in ("heal", "start", "send")):
         raise UsageError(usage)
     targets = partial(parse_values.targets, known=(*hosts, *ROLES), usage=usage)
     action = Action(cast(ActionKind, KINDS.get(verb, verb)), at_s, for_s)
@@ -110,6 +132,12 @@ def parse_action(entry: object, hosts: Sequence[str]) -> Action:
                 'for a longer wait, write "stall the disk of HOSTS for DURATION"'
             )
         action = replace(action, hosts=targets(rest[1]), delay_s=delay_s)
+    elif verb == "send":
+        count = parse_values.integer(int(rest[1].replace(",", "")), "a burst", 1, BURST_CALLS_MAX)
+        senders = targets(rest["hosts"] or "all")
+        subject = Expectation("latency", text, rest["level"], NOUNS[rest["noun"]], senders)
+        operations = operations_of(subject, mix) if mix else ()
+        action = replace(action, hosts=senders, count=count, operations=operations)
     elif verb in ("partition", "cut"):
         sides = rest.groups() if verb == "cut" else rest[1].split(" from ")
         action = replace(action, groups=tuple(targets(side) for side in sides))

@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, cast
 
-from quorate.chaos.experiment.expectations import evaluate, never_acknowledged
+from quorate.chaos.experiment.expectations import SKIPPED, evaluate, never_acknowledged
 from quorate.chaos.experiment.model import Experiment
-from quorate.chaos.experiment.timeline_runner import Stage, Timeline
-from quorate.chaos.experiment.workload import workload_for
+from quorate.chaos.experiment.timeline_runner import Send, Stage, Timeline
+from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.options import RunOptions
 from quorate.chaos.live.runner.progress import Echo
@@ -69,6 +69,7 @@ def options_for(
 class ExperimentRun(Run):
     """A run whose load and faults are those of an experiment."""
 
+    workload: MixWorkload
     timeouts: ClassVar[Mapping[str, float]] = {}
     virtual: ClassVar[bool] = False
 
@@ -81,18 +82,23 @@ class ExperimentRun(Run):
         self.host_settings = experiment.hosts
         inserts = [one for one in experiment.operations if one.kind == "insert"]
         keys = experiment.duration_s * sum(one.rate * len(one.hosts) for one in inserts)
+        keys += sum(action.count for action in experiment.timeline)
         self.final_s += keys / FINAL_KEYS_PER_S
         self._timeline: Timeline | None = None
 
     def _label(self) -> tuple[str, str]:
         return self.experiment.name[:NAME_CHARS_MAX], "virtual" if self.virtual else "live"
 
-    def begin(self, stage: Stage) -> Timeline:
+    def begin(self, stage: Stage, send: Send) -> Timeline:
         """Create the timeline, whose 0 s is now. Call this just before the load starts."""
-        self._timeline = timeline = Timeline(stage, self.options.host_ids, self._on_fault)
+        self._timeline = timeline = Timeline(stage, self.options.host_ids, self._on_fault, send)
         first_s = min((one.at_s for one in self.experiment.timeline), default=0.0)
         self._calm = (timeline.began_s, timeline.began_s + (first_s or self.experiment.duration_s))
         return timeline
+
+    def is_unready(self, host: str) -> bool:
+        """Return whether a host's clients must still wait for its rolling restart."""
+        return self._timeline is not None and host in self._timeline.unready
 
     def _facts(self) -> dict[str, Any]:
         facts = super()._facts() | {
@@ -120,9 +126,8 @@ class ExperimentRun(Run):
         if not (evaluated or expected or self._doubts):
             self._doubts.append("nothing was checked: add an expectation about the calls")
         # An expectation says nothing about faults that did not happen as written.
-        counted = (
-            [] if against else [Verdict(cast(Word, one["verdict"]), "", 0) for one in expected]
-        )
+        words = [] if against else [one["verdict"] for one in expected]
+        counted = [Verdict(cast(Word, word), "", 0) for word in words if word != SKIPPED]
         found = verdicts.summary(
             [*evaluated, *counted], per_s=None, against=against, doubts=self._doubts
         )

@@ -13,12 +13,13 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import combinations, count
 from math import inf
 from typing import Any, Protocol
 
-from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action
+from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action, Operation
 from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults.partitions import around, between
 from quorate.chaos.process.errors import LabError
@@ -34,6 +35,8 @@ EARLY_S = 0.001
 CUT = Condition("black_hole")
 DOWN = ("kill", "stop", "restart", "rolling-restart")
 Groups = list[list[str]]
+Send = Callable[[str, Operation, int], Awaitable[None]]
+"""Makes a number of calls at once on a host, and waits until they or the host have ended."""
 
 
 class Stage(Protocol):
@@ -78,9 +81,16 @@ class Timeline:
     """Executes actions on the `hosts` of a stage, and passes each event to `on_fault`."""
 
     def __init__(
-        self, stage: Stage, hosts: Sequence[str], on_fault: Callable[[dict[str, Any]], object]
+        self,
+        stage: Stage,
+        hosts: Sequence[str],
+        on_fault: Callable[[dict[str, Any]], object],
+        send: Send | None = None,
     ) -> None:
         self._stage, self._hosts, self._on_fault = stage, tuple(hosts), on_fault
+        self._send = send
+        self.unready: set[str] = set()
+        """The hosts that a rolling restart has taken out of service, as a load balancer would."""
         self._active: list[_Fault] = []
         self._ids = count(1)
         self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -126,6 +136,8 @@ class Timeline:
                 await self._disturb_links(action, groups, leader)
             elif action.kind == "start":
                 await self._start(groups[0])
+            elif action.kind == "burst":
+                await self._burst(action, groups[0])
             elif action.kind == "rolling-restart":
                 await self._roll(action, groups[0], leader)
             else:
@@ -236,8 +248,36 @@ class Timeline:
         hosts = self._targets(action, hosts)
         for number, host in enumerate(hosts):
             await self._until(action.at_s + (action.for_s or 0.0) * number / len(hosts))
-            await self._disturb_host(action, host, "" if number else leader)
-            await self._stage.ready(host, READY_S)
+            self.unready.add(host)
+            try:
+                await self._disturb_host(action, host, "" if number else leader)
+                await self._stage.ready(host, READY_S)
+            finally:
+                self.unready.discard(host)
+
+    async def _burst(self, action: Action, hosts: Sequence[str]) -> None:
+        """Share the calls evenly among the hosts that are in service."""
+        assert self._send is not None
+        senders = [
+            (host, operation)
+            for host in hosts
+            if self._stage.running(host)
+            and not (host in self.unready or self._turns[host].locked())
+            for operation in action.operations
+            if host in operation.hosts
+        ]
+        if not senders:
+            raise LabError("no host that issues these operations is in service")
+        # It names no hosts, because the hosts of a fault do not count for expectations.
+        burst = _Fault(next(self._ids), "burst", f"send a burst of {action.count} calls", ())
+        self._tell(burst, "begin")
+        with suppress(TimeoutError):  # a host may be paused until the timeline ends
+            async with asyncio.timeout(self._duration_s - self._elapsed_s()):
+                await _together(
+                    self._send(*sender, (action.count + number) // len(senders))
+                    for number, sender in enumerate(senders)
+                )
+        self._tell(burst, "end")
 
     def _elapsed_s(self) -> float:
         return self._stage.now() - self.began_s

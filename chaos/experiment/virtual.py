@@ -12,7 +12,7 @@ from math import inf
 from pathlib import Path
 from typing import ClassVar
 
-from quorate.chaos.experiment.model import Experiment
+from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.run import ExperimentRun, options_for
 from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.live.cluster.links import Condition, Pair
@@ -93,7 +93,7 @@ class _Subject(WorkloadSubject):
             return
         incarnation = self._outside
         loop = IncarnationLoop(incarnation, lambda text: world.on_error("the timeline", text))
-        timeline = self._run.begin(self)
+        timeline = self._run.begin(self, self._send)
         task = loop.create_task(timeline.run(experiment.timeline, experiment.duration_s))
         try:
             if world.go_until(task.done, experiment.duration_s + OVERRUN_S):
@@ -106,7 +106,8 @@ class _Subject(WorkloadSubject):
 
     async def _load(self, machine: Machine) -> None:
         host = machine.live_host
-        await self._wait(lambda: host.state == "running", inf, "")  # as in a live worker
+        # As in a live worker.
+        await self._wait(lambda: host.state == "running" and not self._run.is_unready(host.id))
         for number, (invoke, per_s) in enumerate(self.workload.clients_of(machine.id, 0, 0.0)):
             calls = self.client(machine, number).repeat(
                 invoke,
@@ -115,6 +116,32 @@ class _Subject(WorkloadSubject):
                 self._on_error,
             )
             self._tasks[machine.id].append(asyncio.ensure_future(calls))
+
+    async def _register(self, client: Client) -> None:
+        """Register the agent classes in a new process, and run the `on_start` hooks."""
+        await super()._register(client)
+        if hooks := self._run.experiment.on_start:
+            loop = asyncio.get_running_loop()
+            await self._wait(lambda: client.host.state == "running")
+            # The `finally` blocks of a killed process run when it is freed, and may fail then.
+            await self._run.workload.run_hooks(
+                client.alone("on_start"),
+                hooks,
+                lambda *what: loop.is_closed() or self._on_error(*what),
+            )
+
+    async def _send(self, host: str, operation: Operation, count: int) -> None:
+        loop = self.world.machines[host].loop
+        client = self._houses[loop].alone("burst")
+        task = loop.create_task(self._run.workload.burst(client, operation, count))
+        self._tasks[host].append(task)  # the final reads must not begin before it has ended
+        await self._wait(lambda: task.done() or loop.is_closed())
+        if (
+            task.done()
+            and not task.cancelled()
+            and isinstance(error := task.exception(), Exception)
+        ):
+            self._on_error(client, error)
 
     def _on_error(self, client: Client, error: Exception) -> None:
         self._doubts.append(f"{client.id} raised {type(error).__name__}: {error} ({where(error)})")
@@ -225,7 +252,9 @@ class _Subject(WorkloadSubject):
     def resume(self, host: str) -> None:
         self.world.machines[host].resume()
 
-    async def _wait(self, holds: Callable[[], object], within_s: float, otherwise: str) -> None:
+    async def _wait(
+        self, holds: Callable[[], object], within_s: float = inf, otherwise: str = ""
+    ) -> None:
         until = self.world.now + within_s
         while not holds():
             if self.world.now > until:

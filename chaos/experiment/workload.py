@@ -10,19 +10,21 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.experiment import checks
-from quorate.chaos.experiment.agent_loader import agent_class
+from quorate.chaos.experiment.agent_loader import agent_class, user_function
 from quorate.chaos.experiment.model import Operation, client_operations
 from quorate.chaos.workloads.workload import Invoke, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.store.levels import bounded
+from quorate.core.codec import encode_value
+from quorate.hosts.testing.cluster_programs import HostPrograms
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client
@@ -36,6 +38,7 @@ FINAL_BOUND_MS = 500
 """Less than the time between the last write and the final reads, which therefore see all writes."""
 PAGE_KEYS = 200
 RESULT_CHARS_MAX = 80
+OnError = Callable[["Client", Exception], object]
 
 
 @dataclass(slots=True)
@@ -69,6 +72,22 @@ class MixWorkload(Workload):
     def clients_of(self, host: str, count: int, rate: float) -> list[tuple[Invoke, float]]:
         operations = client_operations(self._operations, host)
         return [(self._invoker(entry), entry.rate / entry.clients) for entry in operations]
+
+    async def run_hooks(self, client: Client, names: Sequence[str], on_error: OnError) -> None:
+        """Run the `on_start` hooks until the process ends. `on_error` gets the first error."""
+        programs = HostPrograms()
+        for name in names:
+            programs.add(user_function(name, self._folder))
+        programs.on_started(client.host)
+        try:
+            await programs.watch(asyncio.Event().wait())
+        except Exception as error:
+            on_error(client, error)
+
+    async def burst(self, client: Client, operation: Operation, count: int) -> None:
+        """Issue an operation `count` times at once, and record each outcome."""
+        invoke = self._invoker(operation)
+        await asyncio.gather(*(invoke(client.alone("call")) for _ in range(count)))
 
     def _invoker(self, operation: Operation) -> Invoke:
         if operation.kind == "call":
@@ -187,9 +206,15 @@ async def _read(operation: Operation, session: _Session | None, client: Client) 
 async def _call(operation: Operation, cls: Any, client: Client) -> None:
     name = f"{cls.__name__.lower()}-{client.rng.randrange(operation.keys)}"
     agent = client.host.agents.get(cls, name).options(timeout=operation.timeout_s)
-    async with client.op("call", name, operation.method, level=operation.level) as op:
+    asked = [operation.method, operation.args, operation.kwargs]
+    value = asked if operation.is_checked else operation.method
+    async with client.op("call", name, value, level=operation.level) as op:
         result = await getattr(agent, operation.method)(*operation.args, **operation.kwargs)
-        op.ok(result if isinstance(result, int | None) else f"{result!r:.{RESULT_CHARS_MAX}}")
+        shown = result if isinstance(result, int | None) else f"{result!r:.{RESULT_CHARS_MAX}}"
+        # JSON would lose bytes, decimals and dates, and turn a dict's keys into strings.
+        op.ok(
+            {"shown": shown, "cbor": encode_value(result).hex()} if operation.is_checked else shown
+        )
 
 
 def _value(entry: Entry) -> str | list[str] | None:

@@ -123,7 +123,7 @@ def _conclusion(run: Mapping[str, Any]) -> str:
         return f"Expectations not met: {results.count('broken')} of {len(results)}."
     if word == "broken" and run.get("test_failed"):
         return "The test failed."
-    if word == "held" and results:
+    if word == "held" and set(results) == {"held"}:
         return "All expectations were met, and all invariants held."
     return CONCLUSIONS[word]
 

@@ -503,7 +503,6 @@ class Stores(StoreNotifier):
     async def close(self, *, flush: bool) -> None:
         """Stop and close the files. With `flush`, persist the states and the log first."""
         self._stopped = True
-        self._started.stop()
         if self._open is not None:
             await self._open.close(flush=flush)
 

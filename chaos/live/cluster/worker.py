@@ -58,6 +58,7 @@ class LabWorker:
         self._ended = asyncio.Event()
         self._host = host
         self._workload = workload
+        self._settings = settings
         self._seed = int(settings.get("seed", 0))
         self._name = f"{host.id}.{settings.get('incarnation', 1)}"
         self._resource = Resource(settings.get("resource"))
@@ -209,7 +210,9 @@ def tell_error(what: str, text: str) -> None:
     emit("error", what=what, text=text[:2000])
 
 
-async def main(settings: Answer, workload: Workload | None = None) -> int:
+async def main(
+    settings: Answer, workload: Workload | None = None, worker_class: type[LabWorker] = LabWorker
+) -> int:
     """Run the host of `settings["host"]` until it is told to stop.
 
     `workload` replaces the one that the settings name.
@@ -224,7 +227,7 @@ async def main(settings: Answer, workload: Workload | None = None) -> int:
         host = Host(**{"tune_interpreter": True} | settings["host"])
         host_faults.prepare(host)
         await host.start()
-        worker = LabWorker(host, workload, settings)
+        worker = worker_class(host, workload, settings)
         with suppress(asyncio.CancelledError):
             await worker.serve()
         host_faults.end_stall(host)

@@ -149,7 +149,7 @@ async def test_a_host_that_starts_in_a_minority_applies_its_policies_in_time() -
         ]
         eventual, strong, degraded, *paused, stand_in = await asyncio.gather(*map(timed, calls))
         assert eventual[0].achieved == "eventual"
-        assert eventual[1] < 0.2
+        assert eventual[1] < host.settings.leader_wait_s / 2
         assert type(strong[0]) is NoQuorum
         assert degraded[0].achieved == "eventual"
         assert stand_in[0] == "c"
