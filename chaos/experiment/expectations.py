@@ -160,7 +160,7 @@ class _Timing:
         # A host that is down makes no calls, but its outage shows that it met the fault.
         met = any(_overlaps(call, faults) for call in counted) or any(
             one.recovered and one.start < end and one.end > begin
-            for one, _ in self._outages(OUTAGE_MIN_S)
+            for one, _ in self._outages(0.0)
             for begin, end in faults
         )
         if faults and not met:

@@ -30,6 +30,8 @@ LEADER_S = 5.0
 """How long an action waits for an election, if it needs to know the leader."""
 READY_S = 30.0
 """How long a rolling restart waits for a host to serve again."""
+BURST_MIN_S = 1.0
+"""How long the timeline waits for a burst at least, so that a late one is still sent."""
 EARLY_S = 0.001
 """A fault ends this much early, so that it is over when an action for the same time starts."""
 CUT = Condition("black_hole")
@@ -272,7 +274,7 @@ class Timeline:
         burst = _Fault(next(self._ids), "burst", f"send a burst of {action.count} calls", ())
         self._tell(burst, "begin")
         with suppress(TimeoutError):  # a host may be paused until the timeline ends
-            async with asyncio.timeout(self._duration_s - self._elapsed_s()):
+            async with asyncio.timeout(max(BURST_MIN_S, self._duration_s - self._elapsed_s())):
                 await _together(
                     self._send(*sender, (action.count + number) // len(senders))
                     for number, sender in enumerate(senders)

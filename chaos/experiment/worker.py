@@ -40,12 +40,13 @@ class _Worker(worker.LabWorker):
         self._hooks = asyncio.ensure_future(hooks)  # it ends with the process
         await super().serve()
 
-    async def burst(self, command: Command) -> None:
+    async def burst(self, command: Command) -> worker.Answer:
         """Issue `operation` `count` times at once."""
         client, operation = self._client(f"burst{command['id']}"), Operation(**command["operation"])
         task = asyncio.ensure_future(self._workload.burst(client, operation, command["count"]))
         self._clients.add(task)  # the final reads must not begin before it has ended
         await asyncio.shield(task)
+        return {}
 
 
 async def main(settings: dict[str, Any]) -> int:

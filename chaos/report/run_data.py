@@ -31,8 +31,8 @@ from quorate.consistency.check.history import (
 NOTES_MAX = 12
 EVERY = "restart-all"
 """The fault that affects all hosts if its event names none."""
-WORKER = re.compile(r"^(?P<host>.+?)(?:\.(?P<life>\d+))?/(?P<client>.+)$")
-"""`a.2/3` is client 3 of host a, in that host's second incarnation."""
+WORKER = re.compile(r"^(?P<host>.+?)(?:\.(?P<life>\d+))?/(?P<client>.+?)(?:-call\d+)?$")
+"""`a.2/3` is client 3 of host a, in that host's second incarnation. A burst counts as one."""
 
 
 @dataclass(frozen=True, slots=True)
