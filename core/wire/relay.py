@@ -123,6 +123,8 @@ class Relay:
         """By target. A target without a relayed route is reached by its direct link."""
         self._offers: dict[str, str] = {}
         """By target, a host through which a probe has returned since the last check."""
+        self._linked: dict[str, object] = {}
+        """By peer, the incarnation with which this host last had a direct link."""
         self._trials: dict[str, _RouteTrials] = {}
         self._route_numbers: dict[str, int] = {}
         self._newest_routes: dict[tuple[str, object], int] = {}
@@ -222,8 +224,7 @@ class Relay:
             if not route.is_draining and self._is_fast(peer):
                 self._send_trial(peer, [route.via, peer], now)
             if route.is_draining or route.sent_bytes != route.arrived_bytes:
-                probe = [route.opened_at, *route.sent_bytes]
-                self._post(route.via, peer, {"probe": probe}, Lane.NORMAL)
+                self._confirm(peer, route)
         for target in list(self._backlogs):
             self._send_backlog(target)
         for peer in self.links.peers:
@@ -239,6 +240,10 @@ class Relay:
             for step in range(min(PROBED_HOSTS_MAX, len(relays))):
                 via = relays[(self._checks * PROBED_HOSTS_MAX + step) % len(relays)]
                 self._post(via, peer, {"probe": now})
+
+    def _confirm(self, peer: str, route: _RelayedRoute) -> None:
+        """Send a probe whose echo shows that the messages ahead of it have arrived."""
+        self._post(route.via, peer, {"probe": [route.opened_at, *route.sent_bytes]}, Lane.NORMAL)
 
     def _avoid_if_slow(self, peer: str, now: float) -> None:
         """Replace a working link by a relayed route that is much faster."""
@@ -314,7 +319,8 @@ class Relay:
         """Leave a route whose messages have all arrived, without failing the calls under way."""
         sent = all(self.links.send(peer, codec.loads(body), lane) for body, lane in route.held)
         if sent and self.links.is_up(peer):
-            del self._routes[peer], self._trials[peer]
+            del self._routes[peer]
+            self._trials.pop(peer, None)
         else:
             self._reset_route(peer, None)
 
@@ -323,6 +329,13 @@ class Relay:
         if peer not in self._routes:
             self.on_route(peer, up)
         if up:
+            incarnation, route = self.links.about(peer).get(RELAY), self._routes.get(peer)
+            if route is not None and self._linked.get(peer) != incarnation:
+                # The link never failed: one of the hosts has just started. Waiting for a trial
+                # would leave calls on the route until a deploy stops its intermediate host.
+                route.is_draining = True
+                self._confirm(peer, route)
+            self._linked[peer] = incarnation
             for target in self._losses.pop(peer, ()):
                 self._post(peer, peer, {"from": target, "lost": True})
             return

@@ -264,3 +264,17 @@ def test_mistakes_are_reported_before_any_host_starts(
 ) -> None:
     with pytest.raises(ExperimentError, match=message):
         load(write(folder, DEPOSITS, duration="3 s", **keys))
+
+
+def test_a_restarted_host_leaves_a_relay_before_the_deploy_stops_it(folder: Path) -> None:
+    """In this seed, a's first route to the restarted b leads through c, which stops next."""
+    result = run(
+        folder,
+        DEPOSITS.replace("rate = 10", "rate = 20"),
+        hosts=5,
+        seed=9,
+        duration="5 s",
+        timeline=["at 1 s rolling restart"],
+        expect=["Wallet.deposit calls never stop"],
+    )
+    assert result.verdict == "held", result.text()
