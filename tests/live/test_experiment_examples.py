@@ -6,6 +6,7 @@ QUORATE_SOAK=1, all of them run as they are shipped.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from quorate.chaos.experiment.examples import copy_example, examples
+from tests.chaos.experiment.test_user_code import DEPOSITS, WALLETS, write
 
 RUN_S = 300
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
@@ -36,6 +38,24 @@ def test_the_leader_fails_over(tmp_path: Path) -> None:
     # Without an end, the kill still happens if the first election is slow.
     file.write_text(text.replace(" for 5 s", ""))
     check_holds(file)
+
+
+def test_a_hook_a_burst_and_the_users_invariant_work_in_real_processes(tmp_path: Path) -> None:
+    (tmp_path / "wallets.py").write_text(WALLETS)
+    file = write(
+        tmp_path,
+        DEPOSITS + 'timeout = "30 s"',
+        hosts=1,
+        duration="1 s",
+        on_start="wallets:deposits_a_million",
+        timeline=["at 0.5 s send a burst of 50 calls"],
+        expect=["wallets:no_deposit_is_lost holds"],
+    )
+    check_holds(file)
+    history = (tmp_path / "runs/latest/history.jsonl").read_text()
+    answers = [event for event in map(json.loads, history.splitlines()) if event["type"] == "ok"]
+    assert sum("burst" in event["process"] for event in answers) == 50
+    assert max(event["value"]["shown"] for event in answers) > 1_000_000
 
 
 @pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="needs QUORATE_SOAK=1")

@@ -84,6 +84,10 @@ async def workers(host):
     await host.agents.get(Wallet, "wallet-0").count_start()
     await host.queue("numbers").work(double)
 
+async def deposits_a_million(host):
+    for number in range(3):
+        await host.agents.get(Wallet, f"wallet-{number}").deposit(1_000_000)
+
 async def fails(host):
     raise ValueError("no database")
 '''
