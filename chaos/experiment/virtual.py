@@ -127,7 +127,7 @@ class _Subject(WorkloadSubject):
             await self._run.workload.run_hooks(
                 client.alone("on_start"),
                 hooks,
-                lambda *what: loop.is_closed() or self._on_error(*what),
+                lambda client, error: loop.is_closed() or self._on_error(client, error),
             )
 
     async def _send(self, host: str, operation: Operation, count: int) -> None:
