@@ -90,7 +90,7 @@ class Injection:
         self._aimed_per_s = per_s or PER_S
         self._has_programs = has_programs
         self._lines: set[tuple[str, str]] = set()
-        self.timeline = Timeline(lambda: self._world.now)
+        self.timeline = Timeline(lambda: self._world.now + self._world.queue.skipped_s)
         self.only: Collection[str] | None = None
         self.struck: list[str] = []
         self.met = False
@@ -161,7 +161,7 @@ class Injection:
         return None if moving is None or moving.done() else asyncio.wait([moving])
 
     def _offer(self, call: Call) -> None:
-        for key, armed in list(self._armed.items()) if self._is_on() else ():
+        for key, armed in list(self._armed.items()) if self.is_on() else ():
             if armed.site is not None and call.site != armed.site:
                 continue
             if call.role in armed.exposes and self._targeter.expose(call, armed.rng):
@@ -179,7 +179,8 @@ class Injection:
 
     # --- the schedule -----------------------------------------------------------------------------
 
-    def _is_on(self) -> bool:
+    def is_on(self) -> bool:
+        """Return whether faults are being injected."""
         return self._on and not self._nemesis.over
 
     def _is_chosen(self, name: str) -> bool:
@@ -222,7 +223,7 @@ class Injection:
                 self._arm(f"a{number}", fault)
 
     def _strike(self, name: str, fault: FaultSpec) -> None:
-        if not self._is_on() or not self._is_chosen(name):
+        if not self.is_on() or not self._is_chosen(name):
             return
         if self._inject(fault.kind, random.Random(fault.seed)):
             self._count(name, fault.kind)
@@ -240,7 +241,7 @@ class Injection:
         return len(entries) > lines
 
     def _arm(self, name: str, fault: FaultSpec) -> None:
-        if not self._is_on() or not self._is_chosen(name):
+        if not self.is_on() or not self._is_chosen(name):
             return
         aim, since_s = AIMED[fault.kind], self._world.now - RECENT_S
         rng = random.Random(fault.seed)
@@ -258,7 +259,7 @@ class Injection:
 
     def _plan_for_line(self, call: Call) -> None:
         """Give a line its own faults when it makes its first call."""
-        if call.has_request_id or not self._is_on():
+        if call.has_request_id or not self.is_on():
             return
         for kind in self._aimed_kinds:
             aim = AIMED[kind]

@@ -13,6 +13,7 @@ from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.cluster import worker
 from quorate.chaos.process.worker import Command
+from quorate.core.tasks import shield
 from quorate.hosts.cli.loop import run as run_loop
 
 
@@ -45,7 +46,7 @@ class _Worker(worker.LabWorker):
         client, operation = self._client(f"burst{command['id']}"), Operation(**command["operation"])
         task = asyncio.ensure_future(self._workload.burst(client, operation, command["count"]))
         self._clients.add(task)  # the final reads must not begin before it has ended
-        await asyncio.shield(task)
+        await shield(task)
         return {}
 
 

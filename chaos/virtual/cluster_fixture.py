@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import math
 import warnings
 from collections.abc import Callable, Collection, Coroutine, Generator, Iterable
 from contextlib import contextmanager, suppress
@@ -24,7 +25,9 @@ from quorate.chaos.virtual.coverage import OF_APPLICATIONS
 from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.network import SILENCE_S, Link
 from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
+from quorate.chaos.virtual.time_skip import skip_time
 from quorate.core.errors import QuorateError
+from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.host import Host
 from quorate.hosts.pytest_plugin import RunningCluster, Test
 
@@ -76,6 +79,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
         self._guard = InvariantChecker(cluster.world)
         self._began = self._calmed = self._is_recovering = False
         self._runs = 0
+        self._limit = asyncio.Timeout(None)
         self.faults = Injection(cluster, kinds_of(nemesis), per_s, self._programs.is_used)
         self.without_faults: list[str] = []
         """A warning for each `run` that got no fault, unless it passed `faults=False`."""
@@ -135,11 +139,17 @@ class VirtualRun(RunningCluster, ChosenFaults):
 
     def _run_within(self, scenario: Coroutine[Any, Any, Any], timeout: float) -> Any:
         __tracebackhide__ = True
-        began_s = self.loop.time()
+
+        async def limited() -> Any:
+            __tracebackhide__ = True
+            async with limit:
+                return await scenario
+
+        limit = self._limit = asyncio.Timeout(timeout and self.loop.time() + timeout)
         try:
-            return super().run(scenario, timeout)
+            return super().run(limited(), math.inf)
         except TimeoutError as error:
-            if not error.args and self.loop.time() >= began_s + timeout:
+            if not error.args and limit.expired():
                 error.args = (f"the run did not end within timeout={timeout:g} virtual seconds",)
             raise
 
@@ -172,6 +182,35 @@ class VirtualRun(RunningCluster, ChosenFaults):
 
     async def _replace(self, host: Host) -> None:
         await self.cluster.replace(host)
+
+    async def skip(self, seconds: float) -> None:
+        """Let time pass without simulating the idle part of it.
+
+        Sleeps, reminders, schedules, delays and TTLs end in order on the way, and no lease is lost.
+        The marker's faults and the test's time limit are suspended meanwhile.
+
+        Args:
+            seconds: How much time passes.
+
+        Raises:
+            UsageError: `seconds` is not a non-negative number.
+            TimeoutError: The application was busy for an hour of this time.
+        """
+        check_seconds("skip()", seconds)
+        limit, began_s = self._limit, self.loop.time()
+        limit_s = limit.when()
+        has_faults = self.faults.wanted and self.faults.is_on()
+        limit.reschedule(None)
+        self._nemesis.note(f"skip {seconds:g} s")
+        if has_faults:
+            self.faults.calm()
+        try:
+            await skip_time(self.cluster.world, self.hosts, seconds)
+        finally:
+            with suppress(RuntimeError):  # the run has ended without waiting for the skip
+                limit.reschedule(limit_s and limit_s + self.loop.time() - began_s)
+        if has_faults and not self._calmed:
+            self.faults.begin()
 
     # --- the faults that a test chooses -----------------------------------------------------------
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from types import FrameType
 from typing import TYPE_CHECKING, Final
 
@@ -17,7 +17,8 @@ from quorate.chaos.virtual.time import APPLICATION_CLOCKS, Skip
 from quorate.hosts.agents.runs.schedules import DUE
 
 if TYPE_CHECKING:
-    from quorate.chaos.virtual.cluster import VirtualCluster
+    from quorate.chaos.virtual.world import World
+    from quorate.hosts.host import Host
     from quorate.hosts.runtime.runtime import Runtime
 
 IDLE_S: Final = 0.5
@@ -56,12 +57,12 @@ def skip_of(frame: FrameType) -> Skip:
     return Skip.STOPS if is_awaited and not function.startswith(_RENEWALS) else Skip.IGNORES
 
 
-async def skip_time(cluster: VirtualCluster, seconds: float) -> None:
+async def skip_time(world: World, hosts: Mapping[str, Host], seconds: float) -> None:
     """Let `seconds` pass for the application. Raises `TimeoutError` if it is rarely idle."""
-    loop, queue = cluster.loop, cluster.world.queue
+    loop, queue = asyncio.get_running_loop(), world.queue
     end, limit, is_idle = loop.time() + seconds, queue.now + SIMULATED_MAX_S, False
     # Leases ignore skipped time, so those of a host that has just failed must end first.
-    settings = [host.settings for host in cluster.hosts.values()]
+    settings = [host.settings for host in hosts.values()]
     failover_s = (max(s.session_lease_s, s.agent_lease_s) + 4 * s.election_max_s for s in settings)
     await asyncio.sleep(min(seconds, max(failover_s, default=0)))
     while (left_s := end - loop.time()) > 0:
@@ -70,11 +71,11 @@ async def skip_time(cluster: VirtualCluster, seconds: float) -> None:
                 f"the skip has simulated {SIMULATED_MAX_S:g} s and has {left_s:.0f} s left, "
                 "because the application is rarely idle: lengthen its sleeps, or skip in parts"
             )
-        hosts = (host for host in cluster.hosts.values() if cluster.world.machines[host.id].awake)
-        runtimes = [host.runtime for host in hosts if host.state == "running"]
+        awake = (host for host in hosts.values() if world.machines[host.id].awake)
+        runtimes = [host.runtime for host in awake if host.state == "running"]
         free_s = min(left_s, queue.next_stop_s(), *_stored_deadlines_s(runtimes))
         if is_idle and free_s > LEAD_S + IDLE_S:
-            _jump(cluster, runtimes, free_s - LEAD_S)
+            _jump(world, runtimes, free_s - LEAD_S)
             await asyncio.sleep(LEAD_S)
             is_idle = False
         else:
@@ -107,8 +108,8 @@ def _activity(runtimes: list[Runtime]) -> list[object]:
     ]
 
 
-def _jump(cluster: VirtualCluster, runtimes: list[Runtime], seconds: float) -> None:
-    cluster.world.queue.skip(seconds)
+def _jump(world: World, runtimes: list[Runtime], seconds: float) -> None:
+    world.queue.skip(seconds)
     for runtime in runtimes:
         # The workers could not extend their jobs meanwhile, as when commits are slow.
         runtime._queue_maintenance._takes.slow_at_ms = runtime.group.time.now_ms()  # pyright: ignore[reportPrivateUsage]

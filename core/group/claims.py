@@ -26,6 +26,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker, backoff_s
 from quorate.core.tasks import shield
+from quorate.core.usage_warnings import warn_once
 
 RELEASE_WAIT_S = 2.0
 """How long the end of a block waits for the release, which then continues in the background."""
@@ -286,9 +287,9 @@ class Claim:
 
     async def _leave(self, raised: type[BaseException] | None) -> None:
         """Release the claim at the end of the block, and raise `LockLost` if it was lost."""
-        why = self._lease and self._lease.lost
         if self._lease is not None:
             self._lease.no_longer(self._on_lost)
+        why = self._lease and self._lease.lost
         try:
             error = await self._scope.leave(raised)
         finally:
@@ -296,7 +297,11 @@ class Claim:
         if error is not None:
             raise error
         if why and raised is None:  # after a pause, the block can end before the lease's timer runs
-            raise LockLost(f"{self.kind} {self.name!r} is lost: {why}")
+            warn_once(
+                f"late block of a {self.kind}",
+                f"{self.kind} {self.name!r} was lost before its block ended ({why}), so another "
+                "holder may have had it. Raise `ttl`, avoid blocking calls, or use its token.",
+            )
         await self._wait_released(release)
 
     def _on_lost(self, why: str) -> None:

@@ -10,7 +10,6 @@ import quorate
 from quorate.chaos.virtual import time_skip
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.time import EventQueue
-from quorate.chaos.virtual.time_skip import skip_time
 from tests.hosts.agents.runs.hosts import pause
 
 pytestmark = pytest.mark.runner(run=run)
@@ -25,6 +24,10 @@ TASKS: list[asyncio.Task] = []
 def nothing_fired():
     FIRED.clear()
     TASKS.clear()
+
+
+def skip_time(cluster, seconds):
+    return time_skip.skip_time(cluster.world, cluster.hosts, seconds)
 
 
 async def fire(name):
@@ -275,3 +278,27 @@ async def test_a_busy_application_gets_an_error_instead_of_an_endless_skip(monke
         TASKS.append(asyncio.create_task(poll()))
         with pytest.raises(TimeoutError, match="rarely idle"):
             await skip_time(cluster, DAY)
+
+
+@pytest.mark.quorate(hosts=3, agents=[Alarm], virtual=True, nemesis="kills,cuts", seeds=2)
+def test_a_skip_suspends_the_faults_and_the_time_limit(quorate_cluster):
+    async def scenario():
+        agent = quorate_cluster.hosts["a"].agents.get(Alarm, "one")
+        await agent.options(timeout=30, retry=30).remind_in(3 * DAY)
+        due, struck = time.time() + 3 * DAY, len(quorate_cluster.faults.struck)
+        await quorate_cluster.skip(30 * DAY)
+        assert FIRED["one"] == [pytest.approx(due, abs=LATE_S)]
+        assert len(quorate_cluster.faults.struck) == struck
+        await pause(15)
+        assert len(quorate_cluster.faults.struck) > struck
+        await pause(DAY)
+
+    with pytest.raises(TimeoutError, match="timeout=25 "):
+        quorate_cluster.run(scenario(), timeout=25)
+
+
+@pytest.mark.quorate(virtual=True)
+@pytest.mark.parametrize("seconds", [-1, "3 days", float("inf"), float("nan")])
+async def test_an_invalid_duration_is_refused(quorate_cluster, seconds):
+    with pytest.raises(quorate.UsageError, match="number of seconds"):
+        await quorate_cluster.skip(seconds)

@@ -89,7 +89,7 @@ async def prepare(cluster: VirtualCluster) -> None:
         await first.store("s").put(key, 1, wait_for=3)
     await first.store("s").put("strong", 1, consistency="strong")
     await first.topic("t").publish("subject", 0, consistency="strong")
-    await asyncio.sleep(2)
+    await asyncio.sleep(2)  # tidy-ok: virtual time
 
 
 async def failures_after_a_restart(count: int) -> dict[str, BaseException]:

@@ -1,6 +1,6 @@
-"""Four bugs that only a lost lease, a passivation or a deploy reveals, under the guide's recipe.
+"""Five bugs that only a lost lease, a passivation, a deploy or a long wait reveals.
 
-`test_thresholds.py` runs this file with pytest. Each test also has a correct variant.
+`test_thresholds.py` runs this file. Each test follows the guide, and has a correct variant.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import pytest
 
 import quorate
 
+DAY = 86_400
 SEEDS = int(os.environ.get("SERVICE_SEEDS", "20"))
 NEMESIS = os.environ.get("SERVICE_NEMESIS", "kills,cuts,leases,unloads")
 pytestmark = pytest.mark.parametrize("has_bug", [True, False], ids=["bug", "correct"])
@@ -114,3 +115,26 @@ async def test_deploy(quorate_cluster, has_bug):
     run = quorate_cluster.hosts["a"].runs.get("order-1")
     await run.send("card", "Visa")
     assert await run == "Visa"
+
+
+class Trial(quorate.Agent):
+    consistency = "strong"
+
+    async def begin(self, days: int) -> None:
+        await self.remind("end", after=days * DAY)
+
+    async def on_reminder(self, id_, data) -> None:
+        await self.state.put("has_ended", True)
+
+    async def has_ended(self) -> bool:
+        return await self.state.get("has_ended", default=False)
+
+
+@recipe(Trial)
+async def test_reminder(quorate_cluster, has_bug):
+    trial = quorate_cluster.hosts["a"].agents.get(Trial, "trial:1").options(timeout=60, retry=50)
+    await trial.begin(14 + has_bug)
+    await quorate_cluster.skip(13 * DAY)
+    assert not await trial.has_ended()
+    await quorate_cluster.skip(DAY + 60)
+    assert await trial.has_ended(), "the trial did not end"

@@ -68,7 +68,9 @@ async def test_a_paused_host_continues_after_heal_and_can_be_left_paused(quorate
 
 @virtual
 @pytest.mark.parametrize("pause_s", [0.5, 3])
-async def test_a_block_that_ends_at_once_after_a_pause_learns_of_its_loss(quorate_cluster, pause_s):
+async def test_a_block_that_ends_at_once_after_a_pause_is_warned_of_its_loss(
+    quorate_cluster, pause_s, usage_log
+):
     async def export():
         async with quorate_cluster.hosts["b"].lock("export", ttl=2):
             await quorate_cluster.pause("b")
@@ -77,8 +79,8 @@ async def test_a_block_that_ends_at_once_after_a_pause_learns_of_its_loss(quorat
     holder = quorate_cluster.spawn("b", export())
     await asyncio.sleep(pause_s)
     await quorate_cluster.heal()
-    await asyncio.wait([holder])
-    assert isinstance(holder.exception(), quorate.LockLost if pause_s > 2 else type(None))
+    await holder
+    assert ("was lost before its block ended" in "".join(usage_log())) == (pause_s > 2)
 
 
 @virtual

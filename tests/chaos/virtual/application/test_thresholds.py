@@ -84,8 +84,9 @@ def test_each_bug_is_found_and_each_correction_passes():
         ("test_name[seed0-bug]", "Assertio"),
         ("test_attribute[seed0-bug]", "Assertio"),
         ("test_deploy[seed0-bug]", "StepsCha"),
+        ("test_reminder[seed0-bug]", "Assertio"),
     ], said
-    assert "4 passed" in said
+    assert "5 passed" in said
 
 
 def test_existing_groups_and_schedules_do_not_change():
@@ -114,7 +115,7 @@ def test_a_holder_loses_its_lock_despite_other_repairs(holder, ttl, seed):
         assert "a lost lock" not in run.never_reached
 
 
-def test_a_lock_that_is_held_briefly_is_lost_too():
+def test_a_lock_that_is_held_briefly_is_lost_too(usage_log):
     async def hold(host):
         while True:
             with suppress(quorate.Unavailable):
@@ -124,9 +125,8 @@ def test_a_lock_that_is_held_briefly_is_lost_too():
 
     with simulated("leases") as run:
         run.on_start(hold)
-        with pytest.raises(quorate.LockLost):
-            run.run(asyncio.sleep(15))
-        assert "a lost lock" not in run.never_reached
+        run.run(asyncio.sleep(15))  # the block ends in the first moment after a pause
+        assert "lock 'export' was lost" in usage_log()[0]
 
 
 def test_unloads_alone_discard_attributes_and_replay_runs():
