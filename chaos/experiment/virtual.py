@@ -245,6 +245,14 @@ class _Subject(WorkloadSubject):
         if machine.running:
             machine.spawn(wait())
         await self._wait(lambda: served, within_s, f"host {host} was not ready")
+        # Real peers dial a restarted host at once, whereas simulated ones may first back off.
+        awake = {machine.id for machine in self.world.machines.values() if machine.awake}
+        links = [link for link in self.world.network.of(host) if link.source in awake]
+        await self._wait(
+            lambda: all(link.up or link.fault.blocked or not link.redialling for link in links),
+            within_s,
+            f"host {host} was not connected",
+        )
 
     def pause(self, host: str) -> None:
         self.world.machines[host].pause()
