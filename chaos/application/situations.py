@@ -92,5 +92,8 @@ class Situations:
             return
         self._world.reached("a failed call")
         host = self._cluster.hosts.get(call.host)
-        if self._is_checked and host and call.timeout_s >= host.settings.timeout_s:
+        if not host or len(host.configuration.voters) < 3:  # no deploy of fewer is invisible
+            return
+        met_deploy = self._world.now - call.timeout_s <= self._cluster.deployed_at
+        if self._is_checked and met_deploy and call.timeout_s >= host.settings.timeout_s:
             self._world.find(f"{call.text} failed under deploys alone: {error.__name__}")

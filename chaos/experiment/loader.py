@@ -79,7 +79,7 @@ def load(path: str | Path) -> Experiment:
             mix = mix and tuple(dataclasses.replace(entry, replicas=replicas) for entry in mix)
     expectations = read_expectations(source, hosts, mix, file.parent)
     if mix and any(expectation.function for expectation in expectations):
-        mix = tuple(dataclasses.replace(entry, is_checked=True) for entry in mix)
+        mix = tuple(dataclasses.replace(entry, records_results=True) for entry in mix)
     if isinstance(values.get("on_start"), str):  # one hook or a list, as in the pytest marker
         values["on_start"] = [values["on_start"]]
     experiment = Experiment(

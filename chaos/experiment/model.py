@@ -77,7 +77,7 @@ class Operation:
     line: int = 0
     replicas: int = 3
     """The number of hosts that keep each key of the store."""
-    is_checked: bool = False
+    records_results: bool = False
     """Whether a call's arguments and whole result are recorded, for the user's function."""
 
 

@@ -87,7 +87,7 @@ class Timeline:
         stage: Stage,
         hosts: Sequence[str],
         on_fault: Callable[[dict[str, Any]], object],
-        send: Send | None = None,
+        send: Send,
     ) -> None:
         self._stage, self._hosts, self._on_fault = stage, tuple(hosts), on_fault
         self._send = send
@@ -259,7 +259,6 @@ class Timeline:
 
     async def _burst(self, action: Action, hosts: Sequence[str]) -> None:
         """Share the calls evenly among the hosts that are in service."""
-        assert self._send is not None
         senders = [
             (host, operation)
             for host in hosts

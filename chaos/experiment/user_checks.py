@@ -38,7 +38,7 @@ class AgentCall:
 
 
 def _agent_call(call: Call) -> AgentCall:
-    """Decode a call that `workload.py` recorded with `is_checked`."""
+    """Decode a call that `workload.py` recorded with `records_results`."""
     op = call.operation
     result = decode_value(bytes.fromhex(op.result["cbor"])) if op.outcome == "ok" else None
     method, args, kwargs = op.value

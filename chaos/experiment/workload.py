@@ -213,13 +213,15 @@ async def _call(operation: Operation, cls: Any, client: Client) -> None:
     name = f"{cls.__name__.lower()}-{client.rng.randrange(operation.keys)}"
     agent = client.host.agents.get(cls, name).options(timeout=operation.timeout_s)
     asked = [operation.method, operation.args, operation.kwargs]
-    value = asked if operation.is_checked else operation.method
+    value = asked if operation.records_results else operation.method
     async with client.op("call", name, value, level=operation.level) as op:
         result = await getattr(agent, operation.method)(*operation.args, **operation.kwargs)
         shown = result if isinstance(result, int | None) else f"{result!r:.{RESULT_CHARS_MAX}}"
         # JSON would lose bytes, decimals and dates, and turn a dict's keys into strings.
         op.ok(
-            {"shown": shown, "cbor": encode_value(result).hex()} if operation.is_checked else shown
+            {"shown": shown, "cbor": encode_value(result).hex()}
+            if operation.records_results
+            else shown
         )
 
 

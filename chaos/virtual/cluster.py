@@ -337,6 +337,8 @@ class VirtualCluster(Cluster):
         self.nemesis = SharedNemesis(world, schedule, FAULTS, self._begin_deploy)
         self.deploying = asyncio.Lock()
         """Held during a rolling restart, because two at once could stop a majority."""
+        self.deployed_at = -math.inf
+        """When the last step of a deploy ended. It is infinite during a step."""
 
     @classmethod
     def local(
@@ -438,6 +440,7 @@ class VirtualCluster(Cluster):
         """
         self.world.reached("a deploy")
         self.nemesis.spared.append(host.id)
+        self.deployed_at = math.inf
         try:
             await self._machine(host.id).settled()
             self.world.transcript.note("deploy:", "drain" if is_drained else "restart", host.id)
@@ -449,6 +452,7 @@ class VirtualCluster(Cluster):
                 await host.agents.undrain(timeout=WAIT_S, retry=1000)
         finally:
             self.nemesis.spared.pop()
+            self.deployed_at = self.world.now
 
     def _machine(self, host_id: str) -> SharedMachine:
         machines = self.world.machines

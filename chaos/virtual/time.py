@@ -26,6 +26,8 @@ APPLICATION_CLOCKS = frozenset(
     f"quorate.{module}"
     for module in """
     chaos.virtual.loop chaos.virtual.stdlib_patches chaos.virtual.time consistency.versions.hlc
+    consistency.cache.cache_lookup consistency.cache.cache_watcher core.group.guards.circuit
+    core.group.guards.local_quota hosts.queues.maintenance
     core.group.cluster_time core.group.request_id_expiry core.group.time_keeper
     hosts.agents.reminders.timers hosts.agents.runs.execution hosts.agents.runs.replay.scheduler
     hosts.agents.runs.replay.sequencer hosts.agents.runs.waits hosts.topics.background

@@ -1,17 +1,19 @@
 """Skips the idle time of a simulated cluster, so that days pass in seconds.
 
 Skipped time passes for the application: its timers, the wall clocks and cluster time. It does not
-pass for heartbeats, elections and leases, which therefore notice nothing. A skip jumps to just
+pass for heartbeats, elections and held leases, which therefore notice nothing. A skip jumps to just
 before the application's next deadline, and simulates from there until the cluster is idle again.
 """
+# pyright: reportPrivateUsage=false
 
 from __future__ import annotations
 
 import asyncio
 import re
 from collections.abc import Iterator, Mapping
+from heapq import heappush
 from types import FrameType
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.chaos.virtual.time import APPLICATION_CLOCKS, Skip
 from quorate.hosts.agents.runs.schedules import DUE
@@ -33,6 +35,7 @@ _CLEANUPS: Final = (
     "RequestIdExpiry.",
     "TombstoneCollector.run",
     "BackgroundWork.within",
+    "Worker.",
 )
 """Periodic work that happens once after each jump."""
 _WAITS: Final = re.compile(
@@ -40,8 +43,8 @@ _WAITS: Final = re.compile(
     r"|agents\.(health|messaging|runs)|queues\.handler_runner|topics\.members))"
 )
 """The modules whose sleeps and timeouts are those of the application, such as a retry's delay."""
-_RENEWALS: Final = ("TimeKeeper.", "Worker._renew")
-"""Periodic work that ignores skipped time, although its module does not."""
+Takes = dict[object, int]
+"""When each take of a job expires, in cluster time."""
 
 
 def skip_of(frame: FrameType) -> Skip:
@@ -54,17 +57,14 @@ def skip_of(frame: FrameType) -> Skip:
     if (function := frame.f_code.co_qualname).startswith(_CLEANUPS):
         return Skip.HASTENS
     is_awaited = (is_sleep and _WAITS.match(module)) or module in APPLICATION_CLOCKS
-    return Skip.STOPS if is_awaited and not function.startswith(_RENEWALS) else Skip.IGNORES
+    return Skip.STOPS if is_awaited and not function.startswith("TimeKeeper.") else Skip.IGNORES
 
 
 async def skip_time(world: World, hosts: Mapping[str, Host], seconds: float) -> None:
     """Let `seconds` pass for the application. Raises `TimeoutError` if it is rarely idle."""
     loop, queue = asyncio.get_running_loop(), world.queue
     end, limit, is_idle = loop.time() + seconds, queue.now + SIMULATED_MAX_S, False
-    # Leases ignore skipped time, so those of a host that has just failed must end first.
-    settings = [host.settings for host in hosts.values()]
-    failover_s = (max(s.session_lease_s, s.agent_lease_s) + 4 * s.election_max_s for s in settings)
-    await asyncio.sleep(min(seconds, max(failover_s, default=0)))
+    faults, takes_at_jump = None, Takes()
     while (left_s := end - loop.time()) > 0:
         if queue.now > limit:
             raise TimeoutError(
@@ -73,45 +73,76 @@ async def skip_time(world: World, hosts: Mapping[str, Host], seconds: float) -> 
             )
         awake = (host for host in hosts.values() if world.machines[host.id].awake)
         runtimes = [host.runtime for host in awake if host.state == "running"]
-        free_s = min(left_s, queue.next_stop_s(), *_stored_deadlines_s(runtimes))
-        if is_idle and free_s > LEAD_S + IDLE_S:
+        before, faults = faults, (runtimes, [link.up for link in world.network.links.values()])
+        free_s = min(left_s, queue.next_stop_s(), *_stored_deadlines_s(runtimes, takes_at_jump))
+        if faults != before:  # a host that is cut off needs this long to give up its leases
+            await asyncio.sleep(min(left_s, max(map(_failover_s, runtimes), default=IDLE_S)))
+            is_idle, takes_at_jump = False, Takes()
+        elif is_idle and free_s > LEAD_S + IDLE_S:
+            takes_at_jump = _takes(runtimes)
             _jump(world, runtimes, free_s - LEAD_S)
             await asyncio.sleep(LEAD_S)
             is_idle = False
         else:
-            before = _activity(runtimes)
+            activity = _activity(runtimes)
             await asyncio.sleep(min(left_s, IDLE_S))
-            is_idle = free_s > IDLE_S and _activity(runtimes) == before
+            is_idle = free_s > IDLE_S and _activity(runtimes) == activity
 
 
-def _stored_deadlines_s(runtimes: list[Runtime]) -> Iterator[float]:
-    """Yield the seconds until the deadlines that hosts poll for, instead of setting a timer."""
+def _failover_s(runtime: Runtime) -> float:
+    settings = runtime.settings
+    return max(settings.session_lease_s, settings.agent_lease_s) + 4 * settings.election_max_s
+
+
+def _stored_deadlines_s(runtimes: list[Runtime], takes_at_jump: Takes) -> Iterator[float]:
+    """Yield the seconds until the deadlines that have no timer of the application."""
     for runtime in runtimes:
         machine, now_ms = runtime.group.machine, runtime.group.time.now_ms()
         deadlines = [group.advance(now_ms) for group in runtime.topics.logs.groups.values()]
         if runtime.group.leads:
             deadlines += machine.next_deadline_ms(), machine.jobs.due_ms()
-            deadlines += (
-                int(row.key.split("*")[0], 16) for row in machine.kv_range(ns=DUE, limit=1)
-            )
+            schedules = machine.kv_range(ns=DUE, limit=1)
+            deadlines += (int(row.key.split("*")[0], 16) for row in schedules)
+            # A worker that has extended its take since the last jump will do so after the next.
+            takes = _takes([runtime]).items()
+            deadlines += (ms for take, ms in takes if takes_at_jump.get(take, ms) == ms)
         yield from ((due_ms - now_ms) / 1000 for due_ms in deadlines if due_ms is not None)
+        now = runtime.group.clock.monotonic()
+        yield from (timer.deadline - now for timer in _unheld(runtime, runtimes).values())
+
+
+def _takes(runtimes: list[Runtime]) -> Takes:
+    return {
+        (job, row.token): row.renewed_ms + row.ttl_ms
+        for runtime in runtimes
+        for job, row in runtime.group.machine.jobs.takes().items()
+    }
+
+
+def _unheld(leader: Runtime, runtimes: list[Runtime]) -> dict[int, Any]:
+    """Return the timers of the leases that nobody renews, such as the rest of a breaker."""
+    held = {id_ for host in runtimes for id_ in (*host.leases._held, host.agents.parts.lease.lease)}
+    timers = leader.lease_keeper._clock._running
+    return {id_: timer for id_, timer in timers.items() if id_ not in held}
 
 
 def _activity(runtimes: list[Runtime]) -> list[object]:
     """Return a value that changes with every strong write and every turn."""
     return [
-        (
-            runtime.group.machine.revision,
-            [agent.last_active for agent in runtime.agents.live.values()],
-        )
-        for runtime in runtimes
+        (host.group.machine.revision, [agent.last_active for agent in host.agents.live.values()])
+        for host in runtimes
     ]
 
 
 def _jump(world: World, runtimes: list[Runtime], seconds: float) -> None:
     world.queue.skip(seconds)
     for runtime in runtimes:
-        # The workers could not extend their jobs meanwhile, as when commits are slow.
-        runtime._queue_maintenance._takes.slow_at_ms = runtime.group.time.now_ms()  # pyright: ignore[reportPrivateUsage]
+        # An extension of a take may be on its way, with the time from before the jump.
+        runtime._queue_maintenance._takes.slow_at_ms = runtime.group.time.now_ms()
         for activation in runtime.agents.live.values():
             activation.last_active -= seconds
+        keeper = runtime.lease_keeper
+        for id_, timer in _unheld(runtime, runtimes).items():
+            timer.deadline -= seconds
+            heappush(keeper._clock._heap, (timer.deadline, id_, timer.generation))
+        keeper._plan()

@@ -245,8 +245,10 @@ class Stores(StoreNotifier):
         return self.cut_off()
 
     def _check_started(self) -> None:
-        if self._host.group.quorum_reachable:
+        if self._starting_until and self._host.group.quorum_reachable:
             self._starting_until = 0.0
+            # The election can begin only now.
+            self._leaderless_since = self._leaderless_since and self._host.clock.monotonic()
             self._started.notify()
 
     def _strong_holders(self, index: int) -> tuple[str, ...]:

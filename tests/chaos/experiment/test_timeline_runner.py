@@ -84,7 +84,7 @@ class Played:
         run(self._play(actions))
 
     async def _play(self, actions: tuple[Action, ...]) -> None:
-        timeline = Timeline(self.stage, HOSTS, self.events.append)
+        timeline = Timeline(self.stage, HOSTS, self.events.append, send=None)
         task = asyncio.ensure_future(timeline.run(actions, 10))
         for _ in range(10):
             await asyncio.sleep(0.25)  # tidy-ok: virtual time

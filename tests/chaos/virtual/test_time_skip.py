@@ -95,11 +95,29 @@ async def set_alarm(host, kind, name, seconds):
         await host.queue("jobs").put([name, seconds])
     elif kind == "task":
         TASKS.append(asyncio.create_task(handle([name, seconds])))
+    elif kind == "abandoned_take":
+        await host.queue(name).put(1)
+        TASKS.append(asyncio.create_task(second_take(host.queue(name), seconds)))
+    elif kind == "limit":
+        TASKS.append(asyncio.create_task(second_grant(host.limit(name, 1, per=seconds))))
     elif kind == "ttl":
         await host.kv.put(name, 1, ttl=seconds)
         TASKS.append(asyncio.create_task(expiry(host.kv.watch(name), name)))
     else:
         await host.runs.start(getattr(agent, kind)(seconds))
+
+
+async def second_take(queue, seconds):
+    takes = aiter(queue.take(ttl=seconds))
+    await anext(takes)
+    await (await anext(takes)).done()
+    await fire(queue.name)
+
+
+async def second_grant(limit):
+    await limit.take()
+    await limit.take(timeout=DAY)
+    await fire(limit.name)
 
 
 async def expiry(watch, name):
@@ -147,7 +165,7 @@ def test_every_kind_of_wait_ends_once_and_on_time(hosts, seed, caplog):
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
-        (time_skip, "_stored_deadlines_s", lambda runtimes: ()),
+        (time_skip, "_stored_deadlines_s", lambda *args: ()),
         (EventQueue, "next_stop_s", lambda queue: DAY),
     ],
 )
@@ -253,6 +271,57 @@ async def test_the_work_of_a_killed_host_is_on_time():
         await cluster.kill("b")
         await skip_time(cluster, DAY)
         assert FIRED["one"] == [pytest.approx(began + HOUR, abs=LATE_S)]
+
+
+@pytest.mark.parametrize("kind", ["abandoned_take", "limit"])
+async def test_an_expiry_that_the_leader_measures_is_on_time(kind):
+    async with VirtualCluster.local(3) as cluster:
+        began = time.time()
+        await set_alarm(cluster.hosts["b"], kind, "one", HOUR)
+        await skip_time(cluster, DAY)
+        [fired] = FIRED["one"]
+        assert HOUR <= fired - began <= 1.2 * HOUR  # a limit counts in slices
+
+
+async def test_a_cache_entry_and_the_rest_of_a_breaker_end():
+    async with VirtualCluster.local(3) as cluster:
+        host = cluster.hosts["b"]
+        cache, breaker = host.cache("c"), host.breaker("b", failures=1, rest=HOUR)
+        await cache.get_or_compute("key", lambda: "old", ttl=HOUR)
+        with pytest.raises(ConnectionError):
+            async with breaker:
+                raise ConnectionError
+        await skip_time(cluster, 0.9 * HOUR)
+        assert await cache.get_or_compute("key", lambda: "new", ttl=HOUR) == "old"
+        with pytest.raises(quorate.BreakerOpen):
+            await breaker.__aenter__()
+        await skip_time(cluster, 0.2 * HOUR)
+        async with breaker:
+            assert await cache.get_or_compute("key", lambda: "new", ttl=HOUR) == "new"
+
+
+@pytest.mark.quorate(hosts=3, virtual=True)
+async def test_a_kill_during_a_skip_frees_jobs_and_locks(quorate_cluster):
+    async def hold(host):
+        async with host.lock("lock", ttl=600, timeout=DAY):
+            await fire("lock")
+            await host.queue("jobs").work(slow, ttl=600)
+
+    async def slow(name):
+        await fire(name)
+        await pause(2 * HOUR)
+
+    async def kill_later():
+        await pause(HOUR)
+        await quorate_cluster.kill("b")
+
+    for name in "bc":
+        quorate_cluster.spawn(name, hold(quorate_cluster.hosts[name]))
+        await pause(1)
+    await quorate_cluster.hosts["a"].queue("jobs").put("job")
+    await asyncio.gather(kill_later(), quorate_cluster.skip(DAY))
+    for first, second in FIRED["lock"], FIRED["job"]:
+        assert HOUR < second - first < HOUR + 620
 
 
 async def test_a_host_that_is_cut_off_does_not_delay_a_skip():

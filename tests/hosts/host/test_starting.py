@@ -167,3 +167,16 @@ async def test_a_host_that_is_cut_off_just_after_its_start_refuses_at_once() -> 
         cut(host, [cluster.hosts["a"], cluster.hosts["b"]])
         await until(host, host.stores.cut_off)
         await assert_refuses_at_once(host)
+
+
+@pytest.mark.quorate(hosts=3, virtual=True)
+async def test_a_call_waits_for_the_election_that_a_late_peer_makes_possible(quorate_cluster):
+    await quorate_cluster.hosts["a"].store("s").put("key", 0, consistency="strong")
+    for name in "abc":
+        await quorate_cluster.stop(name)
+    await quorate_cluster.start("a")
+    store = quorate_cluster.hosts["a"].store("s")
+    write = asyncio.ensure_future(store.put("key", 1, consistency="strong", timeout=20))
+    await asyncio.sleep(1.5)  # tidy-ok: virtual time
+    await quorate_cluster.start("b")
+    await write

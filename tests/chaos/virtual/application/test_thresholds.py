@@ -299,3 +299,26 @@ def test_the_summary_has_usage_warnings_and_what_no_seed_reached(tmp_path):
     (missed,) = re.findall(r"never reached: (.*)", said)
     assert "a lost lock" in missed
     assert "a crash" not in missed
+
+
+def test_a_slow_call_long_after_a_deploy_is_not_blamed_on_it():
+    async def scenario():
+        await run.deploy()
+        await asyncio.sleep(15)
+        with pytest.raises(TimeoutError):
+            await run.hosts["a"].agents.get(Shop, "shop").options(timeout=10).ping(20)
+
+    with simulated((), Shop) as run:
+        run.run(scenario())
+
+
+def test_a_deploy_of_two_hosts_may_fail_calls():
+    async def scenario():
+        for number in range(40):
+            with suppress(quorate.Unavailable):
+                await run.hosts["a"].store("s").put("key", number, consistency="strong")
+            await asyncio.sleep(0.2)
+
+    with simulated("deploys", hosts=2) as run:
+        run.run(scenario())
+        assert "a failed call" not in run.never_reached
