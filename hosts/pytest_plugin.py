@@ -20,12 +20,13 @@ import difflib
 import functools
 import inspect
 import math
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import pytest
 
 from quorate.core.errors import UsageError
+from quorate.core.usage_warnings import warn_once
 from quorate.hosts.testing.cluster_programs import HostPrograms, StartHook
 from quorate.hosts.testing.rolling_restart import restart_when_safe
 
@@ -39,6 +40,8 @@ FIXTURE = "quorate_cluster"
 START_TIMEOUT_S = 30.0
 VIRTUAL_OPTIONS = ("virtual", "nemesis", "per_s", "seed", "seeds")
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
+
+Hooks = StartHook | Sequence[StartHook]
 
 pytest_plugins = ["quorate.chaos.application.plugin"]  # the hooks of tests in virtual time
 
@@ -78,6 +81,10 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     arguments = {name: value for name, value in pyfuncitem.funcargs.items() if name in names}
     asyncio.run(test(**arguments))
     return True
+
+
+def _listed(hooks: Hooks) -> Sequence[StartHook]:
+    return cast("Any", hooks if isinstance(hooks, list | tuple) else [hooks])
 
 
 class RunningCluster:
@@ -166,7 +173,7 @@ class RunningCluster:
         watched = self._programs.watch(scenario)
         return self.loop.run_until_complete(asyncio.wait_for(watched, timeout))
 
-    async def deploy(self, agents: Iterable[Any] = ()) -> None:
+    async def deploy(self, agents: Iterable[Any] = (), on_start: Hooks | None = None) -> None:
         """Restart the running hosts gracefully, one at a time, each when it is safe to stop.
 
         Afterwards, `hosts` has new objects, and the handles of the old ones raise `Stopped`.
@@ -174,13 +181,31 @@ class RunningCluster:
         Args:
             agents: Agent classes to register on every host that starts from now on. Each replaces
                 the class of the same kind. By default the code stays the same.
+            on_start: A hook, or a list of them, to replace the present ones.
 
         Raises:
             Timeout: A host did not become safe to stop, or ready, within 120 seconds.
         """
-        self._programs.deployed = list(agents) or self._programs.deployed
+        from quorate.hosts.model.former_names import kind_of
+
+        classes = list(agents)
+        known = {kind for host in self.hosts.values() for kind in host.agents.kinds()}
+        if known and classes and known.isdisjoint(map(kind_of, classes)):
+            text = f"deploy() replaces none of {sorted(known)}: give a new version the same `kind`"
+            warn_once(text, text)
+        self._programs.deployed = classes or self._programs.deployed
+        if on_start is not None:
+            self._programs.replace_hooks(_listed(on_start))
         for host in list(self.hosts.values()):
             await self._replace(host)
+
+    async def leader(self) -> str:
+        """Wait for a leader.
+
+        Returns:
+            Its ID.
+        """
+        return (await self.cluster.leader()).id
 
     async def _replace(self, host: Host) -> None:
         await restart_when_safe(self.cluster, host)
@@ -264,7 +289,7 @@ def quorate_cluster(request: pytest.FixtureRequest) -> Iterator[RunningCluster]:
     hooks: Any = wanted.pop("on_start", None) or ()
     settings: dict[str, Any] = {**FAST, **wanted}
     opened = _open(count, settings, request)
-    for hook in cast("list[Any]", hooks if isinstance(hooks, list | tuple) else [hooks]):
+    for hook in _listed(hooks):
         opened.on_start(hook)
     test = request.node.obj
     if inspect.iscoroutinefunction(test):

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from quorate.consistency.store.store import Store
 
 ROTATE_S = 1.0
+TASK_CHECK_S = 1.0
 SETUP_S = 30.0
 FINAL_S = 20.0
 FINAL_BOUND_MS = 500
@@ -80,7 +81,9 @@ class MixWorkload(Workload):
             programs.add(user_function(name, self._folder))
         programs.on_started(client.host)
         try:
-            await programs.watch(asyncio.Event().wait())
+            while True:
+                await programs.watch(asyncio.sleep(TASK_CHECK_S))
+                programs.check_tasks()
         except Exception as error:
             on_error(client, error)
 

@@ -262,6 +262,9 @@ class VirtualPrograms(HostPrograms):
     def _follow_children(self, loop: asyncio.AbstractEventLoop) -> None:
         """Do nothing, because the loop knows the process of every task."""
 
+    def _user_tasks(self) -> list[asyncio.Task[Any]]:
+        return self._processes.user_tasks(self._tasks)
+
     def on_ended(self, host: Host) -> None:
         super().on_ended(host)
         self._processes.cancel_user_tasks(self._processes.of(host))

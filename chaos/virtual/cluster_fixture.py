@@ -25,11 +25,13 @@ from quorate.chaos.virtual.coverage import OF_APPLICATIONS
 from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.network import SILENCE_S, Link
 from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
+from quorate.chaos.virtual.thresholds import THRESHOLDS
 from quorate.chaos.virtual.time_skip import skip_time
 from quorate.core.errors import QuorateError
+from quorate.core.usage_warnings import warn_once
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.host import Host
-from quorate.hosts.pytest_plugin import RunningCluster, Test
+from quorate.hosts.pytest_plugin import Hooks, RunningCluster, Test
 
 TEST_S = 3600.0
 """The time limit of an `async def` test, in virtual seconds."""
@@ -128,6 +130,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
                 self.loop.run_until_complete(self._recover_if_possible())
             try:
                 result = self._run_within(scenario, timeout)
+                self._check_tasks()
             finally:
                 injection.calm()
                 self._is_recovering = len(injection.struck) > struck and not self._calmed
@@ -153,6 +156,15 @@ class VirtualRun(RunningCluster, ChosenFaults):
                 error.args = (f"the run did not end within timeout={timeout:g} virtual seconds",)
             raise
 
+    def _check_tasks(self) -> None:
+        try:
+            self._programs.check_tasks()
+        except Exception as error:
+            # The tests of earlier releases have none of these faults, and keep their verdicts.
+            if THRESHOLDS.keys() & self.faults.kinds:
+                raise
+            warn_once("failed task", f"a task on a host raised {error!r}: await it, or handle that")
+
     async def _recover(self, timeout: float) -> None:
         async with self.cluster.deploying, asyncio.timeout(timeout):
             await self.cluster.complete()
@@ -176,9 +188,9 @@ class VirtualRun(RunningCluster, ChosenFaults):
         """The situations, such as "a lost lock", that this seed has not reached so far."""
         return [name for name in OF_APPLICATIONS if not self.cluster.world.coverage[name]]
 
-    async def deploy(self, agents: Iterable[Any] = ()) -> None:
+    async def deploy(self, agents: Iterable[Any] = (), on_start: Hooks | None = None) -> None:
         async with self.cluster.deploying:
-            await super().deploy(agents)
+            await super().deploy(agents, on_start)
 
     async def _replace(self, host: Host) -> None:
         await self.cluster.replace(host)

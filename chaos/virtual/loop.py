@@ -105,7 +105,7 @@ class IncarnationLoop(asyncio.AbstractEventLoop):
         return
 
     def get_task_factory(self) -> Any:
-        return self._task_factory
+        return None if self._incarnation.over else self._task_factory  # as in `create_task`
 
     def set_task_factory(self, factory: Any) -> None:
         self._task_factory = factory

@@ -13,12 +13,12 @@ import asyncio
 import gc
 import inspect
 import sys
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import Any, cast
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.time import Act, EventQueue, Incarnation, MachineClock, Process
@@ -78,7 +78,7 @@ class Processes:
         self._visitors: dict[object, HostProcess] = {}
         self._spawned: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
         """The tasks that the test has created, as opposed to the task of the test itself."""
-        self._users: WeakSet[Task] = WeakSet()
+        self._users: WeakKeyDictionary[Task, HostProcess] = WeakKeyDictionary()
         """The tasks that user code on a host has created."""
         self._buried: dict[Task, None] = {}
         """Kept until the end, because collecting a coroutine runs its `finally` blocks."""
@@ -111,7 +111,7 @@ class Processes:
         if process := process or self.current:
             self.give(task, process)
             if by_user:
-                self._users.add(task)
+                self._users[task] = process
         elif by_user and caller is not None:
             self._spawned[task] = None
 
@@ -120,7 +120,12 @@ class Processes:
         task = asyncio.current_task()
         if task is not None and task in self._spawned and task not in self._owners:
             self.give(task, self.of(host))
-            self._users.add(task)
+            self._users[task] = self.of(host)
+
+    def user_tasks(self, hosts: Iterable[Host]) -> list[Task]:
+        """Return the tasks that user code has created on these hosts, also those that are done."""
+        processes = set(map(self.of, hosts))
+        return [task for task, process in self._users.items() if process in processes]
 
     def give(self, task: Any, process: HostProcess) -> None:
         """Make `task` a task of `process`."""

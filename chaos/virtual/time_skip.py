@@ -69,7 +69,8 @@ async def skip_time(world: World, hosts: Mapping[str, Host], seconds: float) -> 
         if queue.now > limit:
             raise TimeoutError(
                 f"the skip has simulated {SIMULATED_MAX_S:g} s and has {left_s:.0f} s left, "
-                "because the application is rarely idle: lengthen its sleeps, or skip in parts"
+                "because the application is rarely idle: lengthen its sleeps, skip in parts, or "
+                "heal the faults under which it retries"
             )
         awake = (host for host in hosts.values() if world.machines[host.id].awake)
         runtimes = [host.runtime for host in awake if host.state == "running"]

@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from types import FrameType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+from weakref import WeakKeyDictionary
 
 from quorate.core.errors import Stopped, Unavailable, UsageError
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 StartHook = Callable[["Host"], object]
 _owner: ContextVar[Host | None] = ContextVar("quorate_test_host", default=None)
+_LOOP_MODULES = ("asyncio.", "quorate.chaos.virtual.loop")
 
 
 class HostPrograms:
@@ -36,6 +38,7 @@ class HostPrograms:
         self._tasks: dict[Host, dict[asyncio.Task[Any], None]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self._follows_children = False
+        self._children: WeakKeyDictionary[asyncio.Task[Any], Host] = WeakKeyDictionary()
         self.deployed: list[Any] = []
         """The classes of the last deploy, which every host gets when it starts."""
 
@@ -50,6 +53,10 @@ class HostPrograms:
         self._hooks.append(hook)
         for host in self._tasks:
             self.spawn(host, self._run_hook(hook, host))
+
+    def replace_hooks(self, hooks: Sequence[StartHook]) -> None:
+        """Run other hooks on every host that starts later."""
+        self._hooks = list(hooks)
 
     def on_started(self, host: Host) -> None:
         """Give a host the agent classes of its predecessor, and start the hooks."""
@@ -104,6 +111,7 @@ class HostPrograms:
             caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
             if host is not None and _is_called_by_user(caller):
                 self._keep(host, task)
+                self._children[task] = host
             return task
 
         loop.set_task_factory(create_task)
@@ -134,6 +142,19 @@ class HostPrograms:
         failure, self._failure = self._failure, None
         if failure is not None:
             raise failure from failure.__cause__
+
+    def check_tasks(self) -> None:
+        """Raise the exception of a task on a running host, if nobody has awaited that task.
+
+        asyncio reports one only when the task is collected, and programs keep their tasks.
+        """
+        for task in self._user_tasks():
+            if cast("Any", task)._log_traceback and (error := task.exception()):
+                error.add_note("raised by a task on a host, which nobody has awaited")
+                raise error
+
+    def _user_tasks(self) -> list[asyncio.Task[Any]]:
+        return [task for task, host in self._children.items() if host in self._tasks]
 
     async def _run_hook(self, hook: StartHook, host: Host) -> None:
         try:
@@ -172,6 +193,6 @@ def is_library(module: str) -> bool:
 
 def _is_called_by_user(frame: FrameType | None) -> bool:
     """Return whether the nearest caller outside asyncio is the user's code, and not a host's."""
-    while frame is not None and frame.f_globals.get("__name__", "").startswith("asyncio."):
+    while frame is not None and frame.f_globals.get("__name__", "").startswith(_LOOP_MODULES):
         frame = frame.f_back
     return frame is not None and not is_library(frame.f_globals.get("__name__", ""))

@@ -88,6 +88,11 @@ async def deposits_a_million(host):
     for number in range(3):
         await host.agents.get(Wallet, f"wallet-{number}").deposit(1_000_000)
 
+def keeps_a_failing_task(host):
+    import asyncio
+
+    keeps_a_failing_task.task = asyncio.create_task(fails(host))
+
 async def fails(host):
     raise ValueError("no database")
 '''
@@ -201,9 +206,10 @@ def test_a_hook_runs_again_after_each_restart(folder: Path) -> None:
     assert read_folder(result.folder).calls[-1].operation.result == 3
 
 
-def test_a_hook_that_fails_prevents_a_pass(folder: Path) -> None:
-    hooks, expect = ["wallets:workers", "wallets:fails"], ["calls never stop"]
-    result = run(folder, hosts=1, duration="1 s", on_start=hooks, expect=expect)
+@pytest.mark.parametrize("hook", ["wallets:fails", "wallets:keeps_a_failing_task"])
+def test_a_hook_that_fails_prevents_a_pass(folder: Path, hook: str) -> None:
+    hooks, expect = ["wallets:workers", hook], ["calls never stop"]
+    result = run(folder, hosts=1, duration="2 s", on_start=hooks, expect=expect)
     assert result.verdict == "unknown"
     assert "raised ValueError: no database" in result.notes[0]
 

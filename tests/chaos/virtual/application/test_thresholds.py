@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
 import pytest
@@ -322,3 +322,37 @@ def test_a_deploy_of_two_hosts_may_fail_calls():
     with simulated("deploys", hosts=2) as run:
         run.run(scenario())
         assert "a failed call" not in run.never_reached
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+@pytest.mark.parametrize("nemesis", ["unloads", "pauses"])
+def test_a_task_that_is_kept_cannot_fail_unnoticed(nemesis, is_awaited, usage_log):
+    tasks = []
+
+    async def fail():
+        raise ZeroDivisionError
+
+    async def scenario():
+        await asyncio.sleep(1)
+        await asyncio.gather(*tasks * is_awaited, return_exceptions=True)
+
+    fails = nemesis == "unloads" and not is_awaited
+    with simulated(nemesis, hosts=1) as run:
+        run.on_start(lambda host: tasks.append(asyncio.create_task(fail())))
+        with pytest.raises(ZeroDivisionError) if fails else nullcontext():
+            run.run(scenario())
+    assert len(usage_log()) == (nemesis == "pauses" and not is_awaited)
+
+
+def test_a_deploy_replaces_the_hooks_and_warns_of_a_class_that_replaces_none(usage_log):
+    def hook(version):
+        return lambda host: started.update([version])
+
+    with simulated((), orders(None)) as run:
+        run.on_start(hook("old"))
+        run.run(run.deploy([orders("patched")], on_start=hook("new")))
+        run.run(asyncio.sleep(1))
+        assert started == {"old": 3, "new": 3} and not usage_log()
+        run.run(run.deploy([Cart]))
+        assert "the same `kind`" in usage_log()[0]
+        assert run.run(run.leader()) in run.hosts
