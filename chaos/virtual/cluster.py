@@ -28,7 +28,7 @@ from quorate.chaos.virtual.shared_nemesis import SharedNemesis
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.task_cleanup import GeneratorTracker
 from quorate.chaos.virtual.thresholds import THRESHOLDS
-from quorate.chaos.virtual.time import MachineClock, Process
+from quorate.chaos.virtual.time import MachineClock, Process, SkippingProcess
 from quorate.chaos.virtual.time_skip import skip_of
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, QuorateError, UsageError
@@ -85,7 +85,7 @@ class SharedLoop(IncarnationLoop):
     """The event loop of all hosts and the test. `run_until_complete` advances virtual time."""
 
     def __init__(self, world: World) -> None:
-        self.incarnation = Process(
+        self.incarnation = SkippingProcess(
             world.queue, MachineClock(world.queue, skew_s=0, rate=1), clock_offset_s=0
         )
         super().__init__(self.incarnation, lambda text: world.on_error("somebody", text))

@@ -21,7 +21,7 @@ from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 from quorate.chaos.patches import Change
-from quorate.chaos.virtual.time import Act, EventQueue, Incarnation, MachineClock, Process
+from quorate.chaos.virtual.time import Act, EventQueue, Incarnation, MachineClock, SkippingProcess
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
 from quorate.hosts.agents.runs.replay.tasks import StableHashTask
@@ -41,7 +41,7 @@ _mark_cancelled: Callable[[Task], bool] = vars(asyncio.Future)["cancel"]
 _WORKERS = tuple(vars(kind)["work"].__code__ for kind in (Queue, TopicWatch))
 
 
-class HostProcess(Process):
+class HostProcess(SkippingProcess):
     """The process of one `Host` object, from its creation until it is killed."""
 
     def __init__(

@@ -25,7 +25,7 @@ EPOCH_S = 1.7e9
 APPLICATION_CLOCKS = frozenset(
     f"quorate.{module}"
     for module in """
-    chaos.virtual.loop chaos.virtual.stdlib_patches chaos.virtual.time consistency.versions.hlc
+    chaos.virtual.loop chaos.virtual.stdlib_patches consistency.versions.hlc
     consistency.cache.cache_lookup consistency.cache.cache_watcher core.group.guards.circuit
     core.group.guards.local_quota hosts.queues.maintenance
     core.group.cluster_time core.group.request_id_expiry core.group.time_keeper
@@ -49,13 +49,12 @@ class Skip(Enum):
 class Event:
     """A scheduled call, which is also its timer handle."""
 
-    __slots__ = ("act", "is_cancelled", "skip")
+    skip = Skip.IGNORES
+    is_cancelled: Callable[[], bool] = bool
+    """Whether the loop's own handle was cancelled."""
 
     def __init__(self, act: Act) -> None:
         self.act: Act | None = act
-        self.skip = Skip.IGNORES
-        self.is_cancelled: Callable[[], bool] = bool
-        """Whether the loop's own handle was cancelled."""
 
     def cancel(self) -> None:
         self.act = None
@@ -133,11 +132,7 @@ class Incarnation:
     # --- the clock ------------------------------------------------------------------------------
 
     def monotonic(self) -> float:
-        queue = self._queue
-        now = self._offset_s + queue.now * self._rate
-        if queue.skipped_s and sys._getframe(1).f_globals["__name__"] in APPLICATION_CLOCKS:  # pyright: ignore[reportPrivateUsage]
-            return now + queue.skipped_s
-        return now
+        return self._offset_s + self._queue.now * self._rate
 
     def wall(self) -> float:
         return EPOCH_S + self.monotonic()
@@ -220,3 +215,14 @@ class Process(Incarnation):
 
     def wall(self) -> float:
         return self._hardware.wall()
+
+
+class SkippingProcess(Process):
+    """A process whose clock shows skipped time to the `APPLICATION_CLOCKS`."""
+
+    def monotonic(self) -> float:
+        queue = self._queue
+        now = self._offset_s + queue.now * self._rate
+        if queue.skipped_s and sys._getframe(1).f_globals["__name__"] in APPLICATION_CLOCKS:  # pyright: ignore[reportPrivateUsage]
+            return now + queue.skipped_s
+        return now
