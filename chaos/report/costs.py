@@ -16,9 +16,10 @@ from quorate.chaos.report import units
 from quorate.chaos.report.run_data import Call
 from quorate.consistency.check.history import Key, Operation
 from quorate.consistency.check.version_vectors import is_read
+from quorate.consistency.replica.definitions import ReplicaConfig
 
 MEASURES = STALE, CONFLICTS, OVERWRITTEN = "stale reads", "keys in conflict", "overwritten updates"
-FEED_CONFLICTS_MAX = 10_000
+FEED_CONFLICTS_MAX = ReplicaConfig().conflicts_max
 """A host drops older conflicts from the feed of a store."""
 WRITES = ("write", "insert", "put", "add")
 VISIBLE_WRITES = {"linearizable": "strong", "strong": "strong", "eventual": "eventual"}

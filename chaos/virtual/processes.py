@@ -35,7 +35,7 @@ HOLD_S = 0.002
 """How long a killed host's tasks wait for their cancellation, so that they begin no new work."""
 SEARCH_LEVELS_MAX = 4
 """How many attributes may lie between an object of a host and that host's `LoopGuard`."""
-_PRODUCT = ("quorate.core.", "quorate.hosts.", "quorate.consistency.")
+PRODUCT_MODULES = ("quorate.core.", "quorate.hosts.", "quorate.consistency.")
 _mark_cancelled: Callable[[Task], bool] = vars(asyncio.Future)["cancel"]
 """Unlike `Task.cancel`, this does not resume the task."""
 _WORKERS = tuple(vars(kind)["work"].__code__ for kind in (Queue, TopicWatch))
@@ -182,7 +182,7 @@ class Processes:
             if module == "asyncio.events":
                 return process, is_worker, False
             is_worker |= frame.f_code in _WORKERS
-            if process is None and module.startswith(_PRODUCT):
+            if process is None and module.startswith(PRODUCT_MODULES):
                 by_user = False
                 names = frame.f_locals
                 process = self._home(names.get("self"))
@@ -194,7 +194,7 @@ class Processes:
     def _home(self, part: object) -> HostProcess | None:
         """Return the process of the host that `part` is a part of."""
         kind = type(part)
-        if not kind.__module__.startswith(_PRODUCT):
+        if not kind.__module__.startswith(PRODUCT_MODULES):
             return None
         if isinstance(part, Host):
             return self._hosts.get(part)
@@ -306,7 +306,7 @@ def _path_to_loop(part: object) -> tuple[str, ...] | None:
             slots = (name for kind in type(one).__mro__ for name in getattr(kind, "__slots__", ()))
             for name in (*getattr(one, "__dict__", ()), *slots):
                 value = getattr(one, name, None)
-                if type(value).__module__.startswith(_PRODUCT) and id(value) not in seen:
+                if type(value).__module__.startswith(PRODUCT_MODULES) and id(value) not in seen:
                     seen.add(id(value))
                     below.append(((*path, name), value))
         level = below

@@ -15,8 +15,10 @@ from heapq import heappush
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.chaos.virtual.processes import PRODUCT_MODULES
 from quorate.chaos.virtual.time import APPLICATION_CLOCKS, Skip
 from quorate.hosts.agents.runs.schedules import DUE
+from quorate.hosts.testing.cluster_programs import LOOP_MODULES
 
 if TYPE_CHECKING:
     from quorate.chaos.virtual.world import World
@@ -28,8 +30,6 @@ IDLE_S: Final = 0.5
 LEAD_S: Final = 1.2
 """A jump ends this long before a deadline, so that the leader first deletes what has expired."""
 SIMULATED_MAX_S: Final = 3600.0
-_LOOP: Final = ("asyncio.", "quorate.chaos.virtual.loop")
-_PRODUCT: Final = ("quorate.core.", "quorate.hosts.", "quorate.consistency.")
 _CLEANUPS: Final = (
     "LocalRuns._plan_rest",
     "RequestIdExpiry.",
@@ -50,9 +50,9 @@ Takes = dict[object, int]
 def skip_of(frame: FrameType) -> Skip:
     """Return how a skip treats the timer that the code in `frame` is setting."""
     is_sleep = False
-    while (module := frame.f_globals.get("__name__", "")).startswith(_LOOP) and frame.f_back:
+    while (module := frame.f_globals.get("__name__", "")).startswith(LOOP_MODULES) and frame.f_back:
         frame, is_sleep = frame.f_back, is_sleep or module.startswith("asyncio.")
-    if not module.startswith(_PRODUCT):
+    if not module.startswith(PRODUCT_MODULES):
         return Skip.STOPS
     if (function := frame.f_code.co_qualname).startswith(_CLEANUPS):
         return Skip.HASTENS

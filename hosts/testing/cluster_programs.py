@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 StartHook = Callable[["Host"], object]
 _owner: ContextVar[Host | None] = ContextVar("quorate_test_host", default=None)
-_LOOP_MODULES = ("asyncio.", "quorate.chaos.virtual.loop")
+LOOP_MODULES = ("asyncio.", "quorate.chaos.virtual.loop")
 
 
 class HostPrograms:
@@ -193,6 +193,6 @@ def is_library(module: str) -> bool:
 
 def _is_called_by_user(frame: FrameType | None) -> bool:
     """Return whether the nearest caller outside asyncio is the user's code, and not a host's."""
-    while frame is not None and frame.f_globals.get("__name__", "").startswith(_LOOP_MODULES):
+    while frame is not None and frame.f_globals.get("__name__", "").startswith(LOOP_MODULES):
         frame = frame.f_back
     return frame is not None and not is_library(frame.f_globals.get("__name__", ""))

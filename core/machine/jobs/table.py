@@ -312,7 +312,7 @@ class JobTable:
             queue.depth += 1
             queue.touch(row).running += 1
             self.running[queue.name, id_] = row
-            self.index.unsaved[job_rows.TAKEN + queue.prefix + encoded_id] = b"\1"
+            self.index.add(job_rows.TAKEN + queue.prefix + encoded_id)
             return
         if status == "done":
             queue.done_total += 1
