@@ -14,14 +14,14 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorate.chaos.application.call_observer import Call, Role, observing
-from quorate.chaos.application.situations import Situations
+from quorate.chaos.application.situation_counter import SituationCounter
 from quorate.chaos.application.targeted_faults import AIMED, EARLY, OPENING, Aimed, Targeter
 from quorate.chaos.application.timeline import Timeline
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import FAULTS, KILLS, PER_S, PLAN_S, VirtualCluster
 from quorate.chaos.virtual.faults import CLOCKS, possible
 from quorate.chaos.virtual.nemesis import FaultSpec, plan
-from quorate.chaos.virtual.thresholds import SHARES
+from quorate.chaos.virtual.threshold_faults import SHARES
 
 AIMED_SHARE = 0.4
 """The rate of each kind of aimed fault, as a share of the rate of random faults."""
@@ -96,7 +96,7 @@ class Injection:
         self.met = False
         self.calls = 0
         self._targeter = Targeter(cluster)
-        self.situations = Situations(cluster, has_faults=bool(set(kinds) - {"deploy"}))
+        self.situations = SituationCounter(cluster, has_faults=bool(set(kinds) - {"deploy"}))
         self._armed: dict[str, _Armed] = {}
         self._last_calls: dict[tuple[Role, str], tuple[float, Call]] = {}
         self._runs = 0

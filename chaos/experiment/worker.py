@@ -29,7 +29,7 @@ def settings_for(experiment: Experiment) -> dict[str, Any]:
     }
 
 
-class _Worker(worker.LabWorker):
+class _ExperimentWorker(worker.LabWorker):
     """A worker that also runs the `on_start` hooks, and sends bursts."""
 
     _workload: MixWorkload
@@ -55,7 +55,7 @@ async def main(settings: dict[str, Any]) -> int:
     operations = [Operation(**row) for row in settings["operations"]]
     folder = Path(settings["folder"])
     workload = workload_for(operations, settings["peers"], settings["agents"], folder)
-    return await worker.main(settings, workload, _Worker)
+    return await worker.main(settings, workload, _ExperimentWorker)
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ from quorate.chaos.virtual.processes import HostProcess, Processes
 from quorate.chaos.virtual.shared_nemesis import SharedNemesis
 from quorate.chaos.virtual.stdlib_patches import StdlibPatches
 from quorate.chaos.virtual.task_cleanup import GeneratorTracker
-from quorate.chaos.virtual.thresholds import THRESHOLDS
+from quorate.chaos.virtual.threshold_faults import THRESHOLDS
 from quorate.chaos.virtual.time import MachineClock, Process, SkippingProcess
 from quorate.chaos.virtual.time_skip import skip_of
 from quorate.chaos.virtual.world import HOST_IDS, World

@@ -25,7 +25,7 @@ from quorate.chaos.virtual.coverage import OF_APPLICATIONS
 from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.network import SILENCE_S, Link
 from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
-from quorate.chaos.virtual.thresholds import THRESHOLDS
+from quorate.chaos.virtual.threshold_faults import THRESHOLDS
 from quorate.chaos.virtual.time_skip import skip_time
 from quorate.core.errors import QuorateError
 from quorate.core.usage_warnings import warn_once

@@ -36,7 +36,7 @@ APPLICATION_CLOCKS = frozenset(
 """The modules whose monotonic clock counts skipped time. They share no reading with the others."""
 
 
-class Skip(Enum):
+class SkipEffect(Enum):
     """What a skip of time does about a timer; see `time_skip.py`."""
 
     IGNORES = auto()
@@ -49,7 +49,7 @@ class Skip(Enum):
 class Event:
     """A scheduled call, which is also its timer handle."""
 
-    skip = Skip.IGNORES
+    skip = SkipEffect.IGNORES
     is_cancelled: Callable[[], bool] = bool
     """Whether the loop's own handle was cancelled."""
 
@@ -88,7 +88,7 @@ class EventQueue:
         times = (
             at
             for at, _, event in self._heap
-            if event.skip is Skip.STOPS and not event.is_cancelled()
+            if event.skip is SkipEffect.STOPS and not event.is_cancelled()
         )
         return min(times, default=math.inf) - self.now
 
@@ -96,7 +96,7 @@ class EventQueue:
         """Let time pass for the application alone."""
         self.skipped_s += seconds
         self._heap[:] = sorted(
-            (at - seconds * (event.skip is not Skip.IGNORES), order, event)
+            (at - seconds * (event.skip is not SkipEffect.IGNORES), order, event)
             for at, order, event in self._heap
         )
 

@@ -16,7 +16,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.chaos.virtual.processes import PRODUCT_MODULES
-from quorate.chaos.virtual.time import APPLICATION_CLOCKS, Skip
+from quorate.chaos.virtual.time import APPLICATION_CLOCKS, SkipEffect
 from quorate.hosts.agents.runs.schedules import DUE
 from quorate.hosts.testing.cluster_programs import LOOP_MODULES
 
@@ -47,17 +47,21 @@ Takes = dict[object, int]
 """When each take of a job expires, in cluster time."""
 
 
-def skip_of(frame: FrameType) -> Skip:
+def skip_of(frame: FrameType) -> SkipEffect:
     """Return how a skip treats the timer that the code in `frame` is setting."""
     is_sleep = False
     while (module := frame.f_globals.get("__name__", "")).startswith(LOOP_MODULES) and frame.f_back:
         frame, is_sleep = frame.f_back, is_sleep or module.startswith("asyncio.")
     if not module.startswith(PRODUCT_MODULES):
-        return Skip.STOPS
+        return SkipEffect.STOPS
     if (function := frame.f_code.co_qualname).startswith(_CLEANUPS):
-        return Skip.HASTENS
+        return SkipEffect.HASTENS
     is_awaited = (is_sleep and _WAITS.match(module)) or module in APPLICATION_CLOCKS
-    return Skip.STOPS if is_awaited and not function.startswith("TimeKeeper.") else Skip.IGNORES
+    return (
+        SkipEffect.STOPS
+        if is_awaited and not function.startswith("TimeKeeper.")
+        else SkipEffect.IGNORES
+    )
 
 
 async def skip_time(world: World, hosts: Mapping[str, Host], seconds: float) -> None:

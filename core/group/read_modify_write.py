@@ -173,7 +173,7 @@ def comparable(group: GroupTransport, part: Any) -> Any:
 
 def warn_if_changed_in_place(value: object, stored: bytes | None) -> None:
     """Warn if a function of `update` that returned None has changed `value`, read from `stored`."""
-    # A function may return None for a value that it has emptied. Comparing texts works for NaN.
+    # A function may return None for a value that it has emptied. Comparing reprs works for NaN.
     if value and stored and repr(value) != repr(codec.decode_value(stored)):
         warn_once(
             "update without a result",

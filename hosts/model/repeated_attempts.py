@@ -1,6 +1,6 @@
 """Warns of calls that take effect again because their caller runs again.
 
-The handler of a job or a consumer group has no commit and no journal, so each attempt sends anew,
+The handler of a job or a consumer group has no commit and no journal, so each attempt sends again,
 even with `delivery="exactly_once"`. Each replay of a run's body repeats its plain calls.
 """
 

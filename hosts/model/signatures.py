@@ -90,12 +90,12 @@ class Signature(NamedTuple):
         return unmarked(value)
 
 
-class _Relay(Signature):
+class _PassThroughSignature(Signature):
     def made(self, value: object) -> Any:
         return value
 
 
-RELAY: Final = _Relay("", (), {}, None)
+PASS_THROUGH: Final = _PassThroughSignature("", (), {}, None)
 """The signature of a call whose result is only encoded again. It keeps a `MarkedValue`."""
 
 

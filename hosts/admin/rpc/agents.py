@@ -30,7 +30,7 @@ from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import FOLLOWS, PATIENT, WAIT_S
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
-from quorate.hosts.model.signatures import RELAY
+from quorate.hosts.model.signatures import PASS_THROUGH
 
 METHOD_CHARS_MAX: Final = 256
 SECONDS_MAX: Final = 365 * 86_400
@@ -91,7 +91,7 @@ def opened(
         raise kind(f"{NO_MESSAGE_OPTION}: {given!r:.200}") from error
     for key in options.keys() & ("timeout", "kept_s", "method_s"):
         options[key] = min(options[key], SECONDS_MAX)
-    known = options[KNOWN] = ProxyTypeInfo(RELAY, None, options.pop("method_s", None))
+    known = options[KNOWN] = ProxyTypeInfo(PASS_THROUGH, None, options.pop("method_s", None))
     if words is not None:
         agents, now = call.host.agents, call.host.runtime.group.clock.monotonic
 

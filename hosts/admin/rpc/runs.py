@@ -18,7 +18,7 @@ from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import read_page
 from quorate.hosts.agents.runs.watch import find_run
 from quorate.hosts.model.envelope import error_of
-from quorate.hosts.model.signatures import RELAY
+from quorate.hosts.model.signatures import PASS_THROUGH
 from quorate.hosts.user_code.value_validation import check_id
 
 
@@ -85,7 +85,7 @@ async def describe(call: Call, run: str) -> Any:
 
 async def answer(call: Call, run: str) -> Any:
     try:
-        value = await Run[Any](call.host.runtime.group, check_id(run), RELAY.made)
+        value = await Run[Any](call.host.runtime.group, check_id(run), PASS_THROUGH.made)
     except QuorateError as error:
         if not _is_its_own(call, run, error):
             raise

@@ -47,7 +47,7 @@ from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.names import check_durable
 from quorate.hosts.model.repeated_attempts import REPLAYED, warn_of_replay
-from quorate.hosts.model.signatures import RELAY
+from quorate.hosts.model.signatures import PASS_THROUGH
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import check_id
 
@@ -108,7 +108,7 @@ def _checked_body(to: To, args: Args, kwargs: Named) -> tuple[bytes, ProxyTypeIn
 
 def _exactly_once_options(to: To, known: ProxyTypeInfo, **more: Any) -> Named:
     """Return the options for sending arguments that `_checked_body` has checked already."""
-    relayed = known._replace(signature=RELAY)
+    relayed = known._replace(signature=PASS_THROUGH)
     return {**(to.options or {}), KNOWN: relayed, "delivery": "exactly_once", **more}
 
 

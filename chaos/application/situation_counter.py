@@ -6,14 +6,14 @@ from quorate.chaos.application.call_observer import Call
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.routine.workload import Ledger
-from quorate.chaos.virtual.thresholds import holdings
+from quorate.chaos.virtual.threshold_faults import holdings
 from quorate.core.errors import BreakerOpen, LockLost, Overloaded, Stopped, Timeout, Unavailable
 from quorate.core.group.leases import REVOKED, STOPPED, Lease
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.model.lifecycle import LifecycleEvent
 
 
-class Situations:
+class SituationCounter:
     """Observes one test, and counts the situations of `coverage.OF_APPLICATIONS`.
 
     Args:
