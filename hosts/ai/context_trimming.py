@@ -9,7 +9,7 @@ never fit leaves the conversation as it was.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final, cast
 
@@ -31,9 +31,12 @@ from pydantic_ai.usage import RunUsage
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.ai import durable_backend, files
 from quorate.hosts.ai.budget import never_fits
-from quorate.hosts.ai.conversation import SUMMARY_PREFIX, Conversation, Event, clip, clip_call
+from quorate.hosts.ai.conversation import Conversation, Event, clip, clip_call, is_summary, omitted
+from quorate.hosts.ai.partial_answer import FAILED, STOPPED
+from quorate.hosts.ai.public_errors import log
+from quorate.hosts.ai.question_ids import by_question
 from quorate.hosts.ai.settings import Settings
-from quorate.hosts.ai.stream_errors import is_refused, is_too_large
+from quorate.hosts.ai.stream_errors import SERVICE_ERRORS, is_permanent, is_too_large
 
 SUMMARISE: Final = (
     "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
@@ -48,7 +51,7 @@ CLIPPED_CHARS_MIN: Final = 100
 
 
 class Shortener(AbstractCapability[Any]):
-    """Shortens the context of one answer, and repeats a request that was too large.
+    """Shortens the context of one answer, and repeats a request that was refused.
 
     Attributes:
         usage: The tokens of the summaries.
@@ -61,7 +64,8 @@ class Shortener(AbstractCapability[Any]):
         self._model = model
         self._conversation = Conversation()
         self._part_chars_max: int | None = None
-        self._describes_files = False
+        self._omissions: list[Callable[[Sequence[ModelMessage], RunContext[Any]], Any]] = []
+        """What the remaining requests of this answer leave out, because one was refused."""
         self.usage = RunUsage()
         self.note: Event | None = None
 
@@ -98,7 +102,8 @@ class Shortener(AbstractCapability[Any]):
                 text = text[piece_chars:]
             except Exception as error:
                 if not is_too_large(error):
-                    if isinstance(error, UnexpectedModelBehavior) or is_refused(error):
+                    is_refused = is_permanent(error) and not isinstance(error, SERVICE_ERRORS)
+                    if is_refused or isinstance(error, UnexpectedModelBehavior):
                         break  # a model that writes no summary must not block every question
                     raise
                 piece_chars //= 2
@@ -132,16 +137,11 @@ class Shortener(AbstractCapability[Any]):
     async def on_model_request_error(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, error: Exception
     ) -> ModelResponse:
-        """Halve the earlier messages or this answer's own parts, whichever take more room.
-
-        A request that was refused for another reason is repeated once without earlier files.
-        """
+        """Halve the earlier messages or this answer's own parts, whichever take more room."""
         if not is_too_large(error):
-            sent = list(request_context.messages)
-            if self._describes_files or not is_refused(error) or _described(sent, ctx) == sent:
-                raise error
-            self._describes_files = True
-            raise RetryModelRequest
+            if not isinstance(error, SERVICE_ERRORS):
+                self._repeat_with_less(ctx, request_context, is_refused=is_permanent(error))
+            raise error
         conversation, limit = self._conversation, f"one request can be ({error!s:.300})"
         earlier = conversation.context_chars()
         sizes = [
@@ -172,6 +172,38 @@ class Shortener(AbstractCapability[Any]):
             ) from error
         raise RetryModelRequest
 
+    async def after_model_request(
+        self, ctx: RunContext[Any], *, request_context: ModelRequestContext, response: ModelResponse
+    ) -> ModelResponse:
+        if response.finish_reason == "content_filter" and not (
+            response.text or response.tool_calls
+        ):
+            self._repeat_with_less(ctx, request_context, is_refused=True)
+        return response
+
+    def _repeat_with_less(
+        self, ctx: RunContext[Any], request: ModelRequestContext, *, is_refused: bool
+    ) -> None:
+        """Raise `RetryModelRequest` if earlier content may have failed a request.
+
+        The model may never have accepted an exchange that ended early, so those are omitted first.
+        """
+        sent, is_replay = list(request.messages), durable_backend.is_recorded("model")
+        if not (is_refused or is_replay):  # earlier releases have repeated other requests too
+            # Some servers report a file that they cannot read as their own failure.
+            ended = [message for group in _ended_early(sent) for message in group]
+            if all(files.described(part) is part for one in ended for part in one.parts):
+                return
+        for omit, text in (
+            (_without_ended, "without the exchanges that failed or were stopped"),
+            (_described, "with descriptions in place of earlier files"),
+        ):
+            if omit not in self._omissions and omit(sent, ctx) != sent:
+                if not is_replay:
+                    log.warning("chat %r repeats a failed model request %s", self._chat, text)
+                self._omissions.append(omit)
+                raise RetryModelRequest
+
     async def prepare_model_request(
         self, ctx: RunContext[Any], request_context: ModelRequestContext
     ) -> ModelRequestContext:
@@ -184,14 +216,28 @@ class Shortener(AbstractCapability[Any]):
                 messages.insert(0, context[0])
         if self._part_chars_max is not None:
             messages = _with_clipped_parts(messages, ctx.run_id, self._part_chars_max)
-        if self._describes_files:
-            messages = _described(messages, ctx)
+        for omit in self._omissions:
+            messages = omit(messages, ctx)
         request_context.messages = messages
         return request_context
 
 
 def _own(ctx: RunContext[Any]) -> list[ModelMessage]:
     return [one for one in ctx.messages if one.run_id == ctx.run_id]
+
+
+def _ended_early(messages: Sequence[ModelMessage]) -> list[Sequence[ModelMessage]]:
+    """Return the exchanges that have failed or were stopped."""
+    groups = ((group, group[-1]) for _, group in by_question(messages))
+    marks = (FAILED, STOPPED)
+    return [
+        g for g, last in groups if last.kind == "response" and (last.text or "").endswith(marks)
+    ]
+
+
+def _without_ended(messages: Sequence[ModelMessage], _: RunContext[Any]) -> list[ModelMessage]:
+    ended, groups = _ended_early(messages), (group for _id, group in by_question(messages))
+    return [one for group in groups for one in (omitted(group) if group in ended else group)]
 
 
 def _described(messages: Sequence[ModelMessage], ctx: RunContext[Any]) -> list[ModelMessage]:
@@ -248,7 +294,7 @@ def _last(messages: Sequence[ModelMessage], responses: int) -> list[ModelMessage
 
     def stays(part: object) -> bool:
         if isinstance(part, UserPromptPart):
-            return not (isinstance(part.content, str) and part.content.startswith(SUMMARY_PREFIX))
+            return not is_summary(part)
         return not hasattr(part, "tool_call_id")  # its call was dropped
 
     first = [replace(one, parts=[*filter(stays, one.parts)]) for one in messages[start:stop]]

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from pydantic_ai.messages import (
     BaseToolCallPart,
+    BaseToolReturnPart,
     ModelMessage,
     ModelMessagesTypeAdapter,
     ModelRequest,
@@ -40,7 +41,11 @@ Event = dict[str, Any]
 
 An exchange with `"unfinished": True` is replaced by a later one that `contains` it."""
 REJECTED: Final = "quorate.rejected"
-"""Marks the ending of a question that the provider would reject in every later request too."""
+"""Marks the ending of an exchange after a permanent error of the model. Its value is the error's
+class, or True if an earlier release has written it."""
+OMITTED: Final = "[An earlier question was not answered, and is omitted with its tools' results.]"
+NOT_STARTED: Final = "This tool was not run: the answer ended first."
+OUTCOMES: Final = {"success": "succeeded", "interrupted": "may have taken effect"}
 SUMMARY_PREFIX: Final = "Our conversation so far, in short: "
 CLIPPED_CHARS: Final = (100_000, 10_000, 1000, 100, 10)
 NO_CUT: Final = 1 << 60
@@ -67,6 +72,13 @@ class Entry(NamedTuple):
     """The number of its event in the log, or 0 if it needs none."""
     kept_count: int = WHOLE
     """How many user and assistant messages of that event a cut has left."""
+
+    def for_model(self) -> list[ModelMessage]:
+        """Return the messages that the entry adds to the model's context."""
+        messages = messages_of(self.event)
+        if not self.is_rejected:
+            return messages
+        return omitted(messages) if started_results(messages) else []
 
     def contains(self, draft: Entry) -> bool:
         """Return whether this has all tool calls of a draft, or its question if it has no call."""
@@ -133,6 +145,33 @@ def messages_of(event: Event) -> list[ModelMessage]:
     return ModelMessagesTypeAdapter.validate_json(event.get("exchange", "[]"))
 
 
+def started_results(messages: Sequence[ModelMessage]) -> list[BaseToolReturnPart[Any, Any]]:
+    """Return the results of the calls that have started."""
+    parts = (part for message in messages for part in message.parts)
+    return [p for p in parts if isinstance(p, BaseToolReturnPart) and p.content != NOT_STARTED]
+
+
+def omitted(messages: Sequence[ModelMessage]) -> list[ModelMessage]:
+    """Return the note that replaces an exchange. Any argument or result may have been refused."""
+    calls = (
+        f"{result.tool_name} ({OUTCOMES.get(result.outcome, result.outcome)})"
+        for result in started_results(messages)
+    )
+    # The library may have merged a summary or a system prompt into the question's message.
+    parts: list[Any] = [
+        part
+        for part in messages[0].parts
+        if not isinstance(part, UserPromptPart) or is_summary(part)
+    ]
+    note = f"[Tools that were called for it: {', '.join(calls) or 'none'}.]"
+    return [ModelRequest([*parts, UserPromptPart(OMITTED)]), _plain("assistant", note)]
+
+
+def is_summary(part: UserPromptPart) -> bool:
+    """Return whether a prompt is the summary that opens a context."""
+    return isinstance(part.content, str) and part.content.startswith(SUMMARY_PREFIX)
+
+
 def _calls(messages: Sequence[ModelMessage]) -> Calls:
     return frozenset(
         (message.run_id, message.timestamp, part.tool_call_id)
@@ -191,8 +230,11 @@ def entry_of(event: Any, place: int) -> Entry:
             stored, size_bytes = files.references(messages), len(text.encode())
             calls, questions = _calls(messages), tuple(_questions(messages))
             entry = Entry({"exchange": text}, lines, chars, calls, stored, size_bytes, questions)
-            is_rejected = len(messages) == 2 and REJECTED in (messages[1].metadata or ())
-            return entry._replace(is_rejected=is_rejected)
+            mark = messages and (messages[-1].metadata or {}).get(REJECTED)
+            entry = entry._replace(is_rejected=bool(mark))
+            if isinstance(mark, str):  # open runs of earlier releases have counted the whole entry
+                return entry._replace(chars=sum(len(line) for _, line in _lines(entry.for_model())))
+            return entry
         case {"note": str(note), "covers": int(covers), "summary": str(summary)} if (
             0 <= covers <= place
         ):
@@ -350,8 +392,7 @@ class Conversation:
     def context(self) -> list[ModelMessage]:
         first, summary = self.window()
         opening = [_plain("user", SUMMARY_PREFIX + summary)] if summary else []
-        entries = (entry for entry in self.entries[first:] if not entry.is_rejected)
-        kept = [one for entry in entries for one in messages_of(entry.event)]
+        kept = [message for entry in self.entries[first:] for message in entry.for_model()]
         return [*opening, *_with_results(kept)]
 
     def context_chars(self) -> int:
@@ -384,9 +425,8 @@ class Conversation:
     def text_before(self, covers: int) -> str:
         """Return the text to summarise for the first `covers` entries."""
         first, summary = self.window()
-        entries = (entry for entry in self.entries[first:covers] if not entry.is_rejected)
-        lines = [line for entry in entries for line in entry.lines]
-        spoken = [f"{role}: {text}" for role, text in lines if role != "note"]
+        lines = (line for entry in self.entries[first:covers] for line in _lines(entry.for_model()))
+        spoken = [f"{role}: {text}" for role, text in lines]
         return "\n".join([f"earlier: {summary}", *spoken] if summary else spoken)
 
     def note(self, covers: int, summary: str) -> Event:
@@ -422,7 +462,10 @@ def _partial(entry: Entry, kept_count: int) -> Entry:
     )
     lines = [line for line in entry.lines if line[0] != "tool"][:kept_count]
     kept = [next(prompts) if role == "user" else _plain(role, text) for role, text in lines]
-    return entry_of(exchange(kept), 0)._replace(source=entry.source, kept_count=kept_count)
+    partial = entry_of(exchange(kept), 0)
+    return partial._replace(
+        source=entry.source, kept_count=kept_count, is_rejected=entry.is_rejected
+    )
 
 
 def _plain(role: Role, text: str) -> ModelMessage:

@@ -15,14 +15,15 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
+from traceback import walk_tb
 from typing import Any, Final, Protocol, TypeVar
 
 from pydantic_ai import RunContext
 from pydantic_ai import durable_exec as engine
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
 from pydantic_ai.exceptions import (
+    AgentRunError,
     ModelEmptyResponseError,
-    ModelHTTPError,
     ModelQuotaExceededError,
     UserError,
 )
@@ -186,9 +187,18 @@ def _may_pass(error: BaseException) -> bool:
         return any(map(_may_pass, members))
     if isinstance(error, ModelEmptyResponseError):  # a stream that ended before its first event
         return True
-    if isinstance(error, ModelHTTPError) and 400 <= error.status_code < 500:
-        return error.status_code in PASSING_STATUSES
-    return not engine.is_non_retryable(error) and not isinstance(error, UsageError)
+    # The error has a response if the library has failed to download a file.
+    status = getattr(getattr(error, "response", error), "status_code", None)
+    if status in range(400, 500):
+        return status in PASSING_STATUSES
+    return not (engine.is_non_retryable(error) or isinstance(error, UsageError) or _is_check(error))
+
+
+def _is_check(error: BaseException) -> bool:
+    """Return whether the library itself has rejected a request, as for some types of file."""
+    modules = [frame.f_globals.get("__name__", "") for frame, _ in walk_tb(error.__traceback__)]
+    is_plain = isinstance(error, RuntimeError | ValueError) and not isinstance(error, AgentRunError)
+    return is_plain and not error.__cause__ and "".join(modules[-1:]).startswith("pydantic_ai.")
 
 
 class _Backend(engine.JournalCallableOperationBackend[Retry]):
@@ -221,7 +231,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
             try:
                 return await body()
             except Exception as error:
-                may_pass = vars(error)[IS_TRANSIENT] = _may_pass(error)
+                if (may_pass := _may_pass(error)) or asks:  # only a model's errors are permanent
+                    vars(error)[IS_TRANSIENT] = may_pass
                 running = current_step.get()  # its count includes the attempts of other hosts
                 is_last = running is None or running[1].failures + 1 >= config.tries
                 if is_last or not (may_pass and isinstance(error, config.on)):

@@ -16,8 +16,9 @@ from typing import Any, Final, Literal, NamedTuple
 from pydantic_ai import ApprovalRequired, CallDeferred, ModelRetry, RunContext, ToolReturn
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering, WrapperCapability
 from pydantic_ai.capabilities import Instrumentation as Tracing
-from pydantic_ai.exceptions import ContentFilterError, ToolFailed
+from pydantic_ai.exceptions import ToolFailed
 from pydantic_ai.messages import (
+    BaseToolReturnPart,
     ModelMessage,
     ModelRequest,
     ModelResponse,
@@ -29,8 +30,16 @@ from pydantic_ai.messages import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.hosts.ai.conversation import REJECTED, Event, exchange, messages_of
+from quorate.hosts.ai.conversation import (
+    NOT_STARTED,
+    REJECTED,
+    Event,
+    exchange,
+    messages_of,
+    started_results,
+)
 from quorate.hosts.ai.durable_backend import Durability, tool_result
+from quorate.hosts.ai.stream_errors import is_permanent
 from quorate.hosts.ai.toolsets import custom_wrappers
 
 
@@ -39,7 +48,7 @@ class _Result(NamedTuple):
     outcome: Literal["success", "failed", "interrupted"] = "interrupted"
 
 
-NOT_RUN: Final = _Result("This tool was not run: the answer ended first.")
+NOT_RUN: Final = _Result(NOT_STARTED)
 UNKNOWN: Final = _Result(
     "The outcome of this call is unknown: the tool started, but the answer ended before it "
     "returned a result. It may have taken effect. Check before you call it again."
@@ -51,7 +60,6 @@ STOPPED: Final = "[The answer was stopped.]"
 FAILED: Final = "[The answer failed.]"
 REPLACED: Final = "[A replaced answer was interrupted during these tool calls.]"
 SPECIALIST_EFFECTS: Final = " Its tool calls may have taken effect."
-REJECTING_STATUSES: Final = (400, 413, 415, 422)
 Save = Callable[[Callable[[], Event]], Awaitable[BaseException | None]]
 """`Transcript.save_draft`, for this answer's run."""
 RunBody = Callable[[str, Callable[[], Awaitable[object]]], Awaitable[object]]
@@ -103,11 +111,8 @@ class Draft(AbstractCapability[Any]):
         parts = (part for message in messages for part in message.parts)
         rest = text[sum(len(part.content) for part in parts if isinstance(part, TextPart)) :]
         ending = ModelResponse([TextPart(f"{rest}\n\n{mark}" if rest else mark)])
-        status = getattr(error, "status_code", None)
-        if len(messages) == 1 and (
-            status in REJECTING_STATUSES or isinstance(error, ContentFilterError)
-        ):
-            ending.metadata = {REJECTED: True}
+        if is_permanent(error):
+            ending.metadata = {REJECTED: type(error).__name__}
         return {**self.event_of([*messages, ending]), "unfinished": True}
 
     async def before_model_request(
@@ -176,11 +181,9 @@ class Draft(AbstractCapability[Any]):
         return {**self.event_of(messages), "unfinished": True}
 
 
-def started_calls(draft: Event) -> list[ToolReturnPart | NativeToolReturnPart]:
+def started_calls(draft: Event) -> list[BaseToolReturnPart[Any, Any]]:
     """Return the results of the calls that have started."""
-    parts = (part for message in messages_of(draft) for part in message.parts)
-    results = (part for part in parts if isinstance(part, ToolReturnPart | NativeToolReturnPart))
-    return [part for part in results if part.content != NOT_RUN.content]
+    return started_results(messages_of(draft))
 
 
 def has_unknown_outcome(draft: Event) -> bool:
@@ -212,6 +215,8 @@ def only_calls(draft: Event) -> Event:
     for message in messages_of(draft):
         if parts := [part for part in message.parts if hasattr(part, "tool_call_id")]:
             messages.append(replace(message, parts=parts))
+        elif REJECTED in (message.metadata or ()):  # the model must still not get the results
+            messages.append(ModelResponse([TextPart(FAILED)], metadata=message.metadata))
     return exchange(messages)
 
 

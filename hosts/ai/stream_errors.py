@@ -1,4 +1,4 @@
-"""Recognises a stream that was cut off, and a request that the model cannot take."""
+"""Classifies the errors of a model, and recognises a stream that was cut off."""
 
 from __future__ import annotations
 
@@ -6,10 +6,14 @@ import re
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final
 
+from pydantic_ai import exceptions
 from pydantic_ai.exceptions import ModelConnectionError, ModelContextWindowExceededError
 from pydantic_ai.models import Model
 from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.wrapper import WrapperModel
+
+from quorate.core.retry import group_members
+from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_TRANSIENT
 
 ENDS_WITH_REASON: Final = frozenset(
     f"{name}Model"
@@ -26,7 +30,15 @@ TOO_LARGE: Final = re.compile(
     re.IGNORECASE,
 )
 """The words of providers and compatible servers, and of a budget that a request can never fit."""
-REFUSED: Final = re.compile(r"status_code: (400|415|422)|not support|unsupported", re.IGNORECASE)
+SERVICE_ERRORS: Final = (
+    exceptions.ModelAuthenticationError,
+    exceptions.ModelNotFoundError,
+    exceptions.ModelQuotaExceededError,
+    exceptions.ModelRateLimitError,
+    exceptions.ModelUnavailableError,
+    ModelConnectionError,
+)
+"""The content of a request does not cause these, so they are no reason to give up any of it."""
 
 
 def is_too_large(error: BaseException) -> bool:
@@ -39,10 +51,15 @@ def is_too_large(error: BaseException) -> bool:
     )
 
 
-def is_refused(error: BaseException) -> bool:
-    """Return whether a request failed because of its content, also if the error was recorded."""
-    members: Any = getattr(error, "exceptions", ())
-    return REFUSED.search(str(error)) is not None or any(map(is_refused, members))
+def is_permanent(error: BaseException) -> bool:
+    """Return whether this is a permanent error of the model, as its request's step has recorded."""
+    if FAILED_TOOL in vars(error):
+        return False
+    if IS_TRANSIENT in vars(error):
+        return not vars(error)[IS_TRANSIENT]
+    # The library raises these after the step, for example for a filtered response.
+    is_unusable = isinstance(error, exceptions.UnexpectedModelBehavior)
+    return is_unusable or any(map(is_permanent, group_members(error)))
 
 
 def models_in(model: Model | None) -> Iterator[Model]:
