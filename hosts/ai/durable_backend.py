@@ -52,10 +52,10 @@ from quorate.hosts.ai.private_api import (
     unwrap_tool_call_result,
     wrap_tool_call_result,
 )
-from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_TRANSIENT
+from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_REPEATABLE, IS_TRANSIENT
 from quorate.hosts.ai.stream_errors import is_too_large, models_in, whole
 from quorate.hosts.ai.stream_timeout import StreamTimeout, current_timeout
-from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library
+from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library, is_repeatable
 from quorate.hosts.model.durable import fitting_id
 
 D = TypeVar("D")
@@ -354,6 +354,7 @@ class Durability(KeyedDurability):
             except Exception as error:
                 is_private = call.ui_visibility == "private"
                 vars(error)[FAILED_TOOL] = "a tool" if is_private else f"tool {call.tool_name!r}"
+                vars(error)[IS_REPEATABLE] = is_repeatable(more["tool_def"])
                 raise
 
     async def prepare_model_request(

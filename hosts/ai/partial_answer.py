@@ -3,7 +3,7 @@
 The draft is saved from inside the steps of the answer, and is not a step itself. It therefore needs
 no replay after a cancellation, and a replay or `run.retry()` finds the same steps as without it.
 
-Invariants: a tool starts only after a saved draft reports its outcome as unknown. Every call in a
+Invariants: a tool starts only after a saved draft reports that it has not returned. Every call in a
 draft has a result, as providers require.
 """
 
@@ -40,7 +40,7 @@ from quorate.hosts.ai.conversation import (
 )
 from quorate.hosts.ai.durable_backend import Durability, tool_result
 from quorate.hosts.ai.stream_errors import is_permanent
-from quorate.hosts.ai.toolsets import custom_wrappers
+from quorate.hosts.ai.toolsets import custom_wrappers, is_repeatable
 
 
 class _Result(NamedTuple):
@@ -53,6 +53,7 @@ UNKNOWN: Final = _Result(
     "The outcome of this call is unknown: the tool started, but the answer ended before it "
     "returned a result. It may have taken effect. Check before you call it again."
 )
+REPEATABLE: Final = _Result("The answer ended before this call returned. It is safe to repeat.")
 WITHHELD: Final = _Result(
     "This tool ran to its end, but the answer ended before its result was recorded."
 )
@@ -78,6 +79,8 @@ class Draft(AbstractCapability[Any]):
         self._messages: list[ModelMessage] = []
         self._results: dict[tuple[int, str], _Result] = {}
         """By the number of the model request and the ID of the call."""
+        self._unreturned: dict[tuple[int, str], _Result] = {}
+        """The result of each started call, should it never return."""
         self._request = 0
         self._edits_results = False
 
@@ -122,13 +125,14 @@ class Draft(AbstractCapability[Any]):
         return request_context
 
     async def wrap_tool_execute(
-        self, ctx: RunContext[Any], *, call: ToolCallPart, args: Any, handler: Any, **_: Any
+        self, ctx: RunContext[Any], *, call: ToolCallPart, args: Any, handler: Any, **more: Any
     ) -> Any:
         """Track the call in memory. Unlike `run_tool`, this also happens on replay."""
         self._follow(ctx)
         self._edits_results = _may_edit_results(ctx)
         key = (self._request, call.tool_call_id)
-        self._results[key] = UNKNOWN
+        self._unreturned[key] = REPEATABLE if is_repeatable(more["tool_def"]) else UNKNOWN
+        self._results[key] = self._unreturned[key]
         try:
             result = await handler(args)
         except (ApprovalRequired, CallDeferred):
@@ -161,7 +165,7 @@ class Draft(AbstractCapability[Any]):
         except (ModelRetry, ToolFailed) as error:
             result = _Result(error.message, "failed")
         except Exception:  # the answer raises it again when it reads the step's result
-            result = UNKNOWN
+            result = self._unreturned.get(key, UNKNOWN)
         hidden = self._edits_results and result.outcome != "interrupted"
         self._results[key] = WITHHELD if hidden else result
         # Not awaited: until the step is recorded, a crash repeats the tool.
@@ -187,9 +191,10 @@ def started_calls(draft: Event) -> list[BaseToolReturnPart[Any, Any]]:
 
 
 def has_unknown_outcome(draft: Event) -> bool:
-    """Return whether a tool of this draft has started and not returned."""
+    """Return whether a tool of this draft has started and not returned, and is not repeatable."""
     notes = (part.content for part in started_calls(draft) if part.outcome == "interrupted")
-    return any(note != WITHHELD.content for note in notes)  # a clipped note counts as unknown
+    # A clipped note counts as unknown.
+    return any(note not in (WITHHELD.content, REPEATABLE.content) for note in notes)
 
 
 def has_failed_specialist(event: Event) -> bool:

@@ -12,6 +12,8 @@ from quorate.core.errors import AgentError, LimitExceeded, Overloaded, QuorateEr
 
 FAILED_TOOL: Final = "_quorate_tool"
 """The attribute of an error that describes the tool that raised it. It is stored with the error."""
+IS_REPEATABLE: Final = "_quorate_is_repeatable"
+"""The attribute of a tool's error that says whether the tool is safe to repeat."""
 IS_TRANSIENT: Final = "_quorate_is_transient"
 """The attribute of a model request's error that says whether a later request may succeed."""
 log = logging.getLogger("quorate.ai")
@@ -28,7 +30,8 @@ def public_text(error: QuorateError) -> str:
     log.warning("a chat request from a browser failed: %r", error)
     kind, attributes = kind_of(error), vars(error)
     if tool := attributes.get(FAILED_TOOL):
-        return f"The answer failed ({tool} raised {kind}). Check its effect before you try again."
+        advice = "Try" if attributes.get(IS_REPEATABLE) else "Check its effect before you try"
+        return f"The answer failed ({tool} raised {kind}). {advice} again."
     if isinstance(error, LimitExceeded | UsageLimitExceeded):
         return "The answer exceeded a limit. The question or the conversation may be too long."
     if isinstance(error, Overloaded):

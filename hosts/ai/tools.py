@@ -13,6 +13,7 @@ from typing import Any, Final, get_type_hints
 
 from pydantic_ai import Tool
 from pydantic_ai.exceptions import ToolFailed
+from pydantic_ai.tools import ToolAnnotations
 
 from quorate.core.errors import AgentError, UsageError
 from quorate.core.retry import Retry
@@ -34,6 +35,7 @@ class AgentTools:
     cls: type[Agent]
     name: str
     methods: tuple[str, ...]
+    annotations: ToolAnnotations | None = None
 
     def bound(self, agents: Agents, words: Mapping[str, Any]) -> list[Tool[Any]]:
         """Return the tools for one chat. Raises `UsageError`."""
@@ -42,10 +44,15 @@ class AgentTools:
         except (LookupError, ValueError) as error:
             raise UsageError(f"the tools of {self.name!r} need {error} in args=") from error
         proxy = agents.get(self.cls, name)
-        return [as_tool(proxy, method, getattr(self.cls, method)) for method in self.methods]
+        return [
+            as_tool(proxy, method, getattr(self.cls, method), self.annotations)
+            for method in self.methods
+        ]
 
 
-def tools_of(cls: type[Agent], name: str, *methods: str) -> AgentTools:
+def tools_of(
+    cls: type[Agent], name: str, *methods: str, annotations: ToolAnnotations | None = None
+) -> AgentTools:
     """Expose methods of an agent as tools, for use in `Chat.tools`.
 
     Args:
@@ -54,6 +61,8 @@ def tools_of(cls: type[Agent], name: str, *methods: str) -> AgentTools:
             chat's name, and any other placeholder, such as `{user}`, by that key of the chat's
             `args`.
         *methods: The names of the methods that the model may call.
+        annotations: Pydantic AI's hints for these methods. With `read_only` or `idempotent`, an
+            answer that ends during a call can be retried.
 
     Returns:
         An item for `Chat.tools`.
@@ -66,10 +75,15 @@ def tools_of(cls: type[Agent], name: str, *methods: str) -> AgentTools:
     for method in methods:
         if method[:1] == "_" or hasattr(Agent, method) or not callable(getattr(cls, method, None)):
             raise UsageError(f"{cls.__name__} has no method {method!r} that can be called")
-    return AgentTools(cls, name, methods)
+    return AgentTools(cls, name, methods, annotations)
 
 
-def as_tool(proxy: Any, method: str, function: Callable[..., Any]) -> Tool[Any]:
+def as_tool(
+    proxy: Any,
+    method: str,
+    function: Callable[..., Any],
+    annotations: ToolAnnotations | None = None,
+) -> Tool[Any]:
     """Wrap an agent method as a tool. The model sees its signature, docstring and errors."""
     requested_s = getattr(function, OPTIONS, {}).get("timeout") or 0
     timeout_s = None if getattr(function, DURABLE, False) else CALL_S + requested_s
@@ -86,4 +100,4 @@ def as_tool(proxy: Any, method: str, function: Callable[..., Any]) -> Tool[Any]:
     vars(call)["__signature__"] = whole.replace(parameters=list(whole.parameters.values())[1:])
     call.__annotations__ = get_type_hints(function, include_extras=True)
     call.__doc__ = function.__doc__
-    return Tool(call, name=method, takes_ctx=False)
+    return Tool(call, name=method, takes_ctx=False, annotations=annotations)

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from pydantic_ai import RunContext
+from pydantic_ai import RunContext, ToolDefinition
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.toolsets import AbstractToolset, CombinedToolset, ToolsetTool, WrapperToolset
 
@@ -105,6 +105,16 @@ class _Layer(WrapperToolset[Any]):
         if self.delegated is None or name in self.delegated or tool.tool_def.durable is False:
             return await call()
         return await self.layers.as_step(call)
+
+
+def is_repeatable(tool: ToolDefinition) -> bool:
+    """Return whether a tool is declared safe to repeat, in Pydantic AI's form or in MCP's."""
+    match tool.metadata:
+        case {"annotations": {"readOnlyHint": True}}:
+            return True
+        case _:
+            hints = tool.annotations
+            return hints is not None and bool(hints.read_only or hints.idempotent)
 
 
 def is_from_library(value: object) -> bool:
