@@ -129,7 +129,9 @@ class Shortener(AbstractCapability[Any]):
             instructions=SUMMARISE.format(min(wanted, chars_max or wanted)),
             model_settings=model_settings,
         )
-        agent = durable_backend.durable(writer, retry=settings.retry, budget=settings.budget)
+        agent = durable_backend.DurableAgent(
+            writer, settings.retry, stream=False, budget=settings.budget
+        )
         result = await agent.run(text, usage=usage)
         self.usage.incr(usage)
         return result.output[:chars_max]

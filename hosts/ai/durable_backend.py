@@ -100,6 +100,7 @@ class _Place:
     request: ModelRequestContext | None = None
     """The next request."""
     sees_events: bool = False
+    limits_wait: bool = False
     observer: Observer | None = None
     call: ToolCallPart | None = None
 
@@ -116,13 +117,6 @@ class _Place:
         if self.observer is None or self.call is None:
             return body
         return partial(self.observer.run_tool, self.call, body)
-
-    async def streamed(self, body: Callable[[], Awaitable[object]]) -> object:
-        """Make one attempt of a streamed request, which fails if it is cut off or falls silent."""
-        assert self.request is not None
-        if self.sees_events:
-            body = partial(StreamTimeout(self.request).run, body)
-        return await whole(self.request.model, body)
 
 
 _place: ContextVar[_Place] = ContextVar("quorate_ai_place")
@@ -217,8 +211,14 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
             return await body()
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
         place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
-        if isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming:
-            body = partial(place.streamed, body)
+        streams = isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming
+        sees_events, timeout = streams and place.sees_events, None
+        if asks and (request := place.request):
+            if sees_events or place.limits_wait:  # inside the budget, whose waits do not count
+                timeout = StreamTimeout(request, sees_events, place.limits_wait)
+                body = partial(timeout.run, body)
+            if streams:
+                body = partial(whole, request.model, body)
         # Charge inside the step, so that a replay takes no tokens.
         if asks and place.budget is not None:
             body = partial(within, place.budget, place.tokens, body)
@@ -235,10 +235,13 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
                     vars(error)[IS_TRANSIENT] = may_pass
                 running = current_step.get()  # its count includes the attempts of other hosts
                 is_last = running is None or running[1].failures + 1 >= config.tries
+                asked_s = engine.model_error_retry_after(error, maximum=RETRY_AFTER_MAX_S) or 0
+                if timeout is not None:
+                    timeout.waited_s += asked_s
+                    is_last |= timeout.is_used_up
                 if is_last or not (may_pass and isinstance(error, config.on)):
                     raise
-                asked_s = engine.model_error_retry_after(error, maximum=RETRY_AFTER_MAX_S)
-                await asyncio.sleep(asked_s or 0)
+                await asyncio.sleep(asked_s)
                 raise TransientModelError(f"{type(error).__name__}: {error}") from error
 
         again = Retry(
@@ -273,6 +276,16 @@ def _may_lose_headers(request: ModelRequestContext) -> bool:
         if isinstance(outer, WrapperModel) and not is_from_library(outer)
         for inner in models_in(outer)
     )
+
+
+def _has_client_retries(request: ModelRequestContext) -> bool:
+    """Return whether a provider's client would retry, and the program has not asked for that."""
+    models = list(models_in(request.model))
+    layers = [request.model_settings, *(model.settings for model in models)]
+    names = [*layers, *(model.unsupported_settings for model in models)]
+    counts = (getattr(getattr(model, "client", None), "max_retries", 0) for model in models)
+    has_retries = any(isinstance(count, int) and count for count in counts)
+    return has_retries and not any("max_retries" in (layer or ()) for layer in names)
 
 
 class Durability(KeyedDurability):
@@ -364,6 +377,9 @@ class Durability(KeyedDurability):
         if request_context.attempt > 1:  # a hook has asked for it, so it is a different request
             key += f"-{request_context.attempt}"
         self.idempotency_key = "" if _may_lose_headers(request_context) else key
+        if _has_client_retries(request_context):  # the library then uses a copy of the client
+            settings = request_context.model_settings or {}
+            request_context.model_settings = {**settings, "max_retries": 0}
         place = _place.get()
         place.request = request_context
         if place.budget is not None:
@@ -384,6 +400,7 @@ class DurableAgent(WrapperAgent[D, R]):
         gate: Gate | None = None,
         observer: Observer | None = None,
         listener: Listener | None = None,
+        limits_wait: bool = True,
     ) -> None:
         super().__init__(wrapped)
         # Fix the label now, because Pydantic AI later infers a name from the caller.
@@ -394,6 +411,7 @@ class DurableAgent(WrapperAgent[D, R]):
         self._gate = gate
         self._observer = observer
         self._listener = listener
+        self._limits_wait = limits_wait and retry is TRIES  # the program's own policy wins
 
     @asynccontextmanager
     async def iter(self, *args: Any, **given: Any) -> AsyncGenerator[Any, None]:
@@ -403,12 +421,11 @@ class DurableAgent(WrapperAgent[D, R]):
             async with self.wrapped.iter(*args, **given) as plain:
                 yield plain
             return
+        place = partial(_Place, budget=self._budget, observer=self._observer)
         with (
             run.section(self._label) as name,
             engine.replay_scope(),
-            _at(
-                _Place(name, budget=self._budget, observer=self._observer, sees_events=self._stream)
-            ),
+            _at(place(name, sees_events=self._stream, limits_wait=self._limits_wait)),
         ):
             unique = f"{run.id}*{name}" + (f"*{run.generation}" if run.generation else "")
             key = blake2b(unique.encode(), digest_size=16).hexdigest()
@@ -447,4 +464,6 @@ def durable(
     """
     if budget is not None and type(budget) is not Limit:
         raise UsageError(f"budget= must be a limit from host.limit(), not {budget!r:.60}")
-    return DurableAgent(agent, retry_of(retry) or Retry(1), stream=stream, budget=budget)
+    # No user waits for it, and its model may work for longer than a chat's.
+    policy = retry_of(retry) or Retry(1)
+    return DurableAgent(agent, policy, stream=stream, budget=budget, limits_wait=False)
