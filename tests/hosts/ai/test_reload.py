@@ -1,0 +1,193 @@
+"""A page that is reloaded at any moment ends up with the same messages as one that was not.
+
+Each seed draws a conversation, and plays it through the real JavaScript clients. To run other
+seeds, set `QUORATE_CHATS=100:200`.
+"""
+
+import asyncio
+import json
+import os
+from itertools import count, zip_longest
+from random import Random
+
+import pytest
+
+from quorate.ai import ChatApp
+from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.ai import drawn_answers, npm_pages
+from tests.hosts.ai.drawn_answers import SCRIPTS, SECRET, draw_question, plain_question
+from tests.scenarios import run_scenario
+
+DEFAULT_SEEDS = "0:200" if os.environ.get("QUORATE_SOAK") else "0:6"
+SEEDS = range(*map(int, os.environ.get("QUORATE_CHATS", DEFAULT_SEEDS).split(":")))
+CHATS = (*[drawn_answers.TextChat] * 2, drawn_answers.ToolOutputChat, drawn_answers.PromptedChat)
+ACTIONS = 4
+ABSENT = "<absent>"
+
+
+@pytest.fixture(scope="module")
+def node():
+    with npm_pages.node_process() as process:
+        yield process
+
+
+def differences(live, reloaded, path="messages"):
+    """Yield a line for each place in which two JSON values differ."""
+    if isinstance(live, dict) and isinstance(reloaded, dict):
+        path += f"<{live['type']}>" if "type" in live else ""
+        if live.get("type") == reloaded.get("type"):
+            for key in live | reloaded:
+                values = live.get(key, ABSENT), reloaded.get(key, ABSENT)
+                yield from differences(*values, f"{path}.{key}")
+            return
+    if isinstance(live, list) and isinstance(reloaded, list):
+        for index, values in enumerate(zip_longest(live, reloaded, fillvalue=ABSENT)):
+            yield from differences(*values, f"{path}[{index}]")
+    elif live != reloaded:
+        yield f"{path}: live {live!r:.200}, reloaded {reloaded!r:.200}"
+
+
+class User:
+    """Acts at random in one tab, and compares that tab with others that load the chat."""
+
+    def __init__(self, random, new_page):
+        self.random = random
+        self.new_page = new_page
+
+    async def converse(self):
+        self.page = await self.load()
+        for _ in range(ACTIONS):
+            questions = [
+                message["id"] for message in self.page.messages if message["role"] == "user"
+            ]
+            action = (
+                self.random.choice(["ask", "ask", "edit", "regenerate"]) if questions else "ask"
+            )
+            targets = questions + questions[-1:] * 2
+            if action == "regenerate":
+                went_wrong = await self.answer("regenerate", question=self.random.choice(targets))
+            else:
+                edit = {"replaces": self.random.choice(targets)} if action == "edit" else {}
+                went_wrong = await self.answer("ask", **draw_question(self.random), **edit)
+            if went_wrong:
+                await self.ask_plainly()
+
+    async def answer(self, action, **args):
+        """Act, and decide on approvals until the answer ends. Return whether it ended early."""
+        while True:
+            stop_s = self.moment() if self.random.random() < 0.2 else None
+            print(f"{action} {args!r:.300}, stop after {stop_s} s")
+            was_stopped, other_page = await self.watch(action, args, stop_s)
+            if action == "regenerate" and self.page.responses[0].status_code == 409:
+                # An answer whose tools ran cannot always be repeated. The page has removed it.
+                assert "send a new message" in self.page.responses[0].text
+                self.page = await self.load()
+                return True
+            self.check(self.page)
+            error = self.page.error
+            if self.page.approvals and (was_stopped or self.random.random() < 0.1):
+                print("stop while a call waits")
+                await self.stop()
+                self.page = await self.load()  # no stream is open that could tell the page
+                assert not self.page.approvals, "a stopped answer still asks for approval"
+                return True
+            pages = [self.page, await self.load()]
+            self.compare(pages[1], "after the response")
+            if other_page is not None:
+                self.compare(other_page, "during the response")
+                pages.append(other_page)
+            self.page = self.random.choice(pages)
+            if not self.page.approvals:
+                return was_stopped or error is not None
+            choices = [{"approved": True}] * 2 + [{"approved": False, "reason": "too much"}]
+            decisions = [{"id": id_, **self.random.choice(choices)} for id_ in self.page.approvals]
+            action, args = "decide", {"decisions": decisions}
+
+    async def watch(self, action, args, stop_s):
+        """Act, while another tab loads. Return whether a stop was sent, and the other tab."""
+        before = (await self.page.http.get("/one/messages")).json()
+        acting = asyncio.ensure_future(self.page.act(action, **args))
+
+        async def stop_later():
+            if stop_s is None or (await asyncio.wait([acting], timeout=stop_s))[0]:
+                return False
+            await self.stop()
+            return True
+
+        async def load_later(seconds):
+            print(f"another tab loads after {seconds} s")
+            await pause(seconds)
+            page = await self.load()
+            # A tab that loads before the request has arrived cannot know of it.
+            is_early = seconds < 0.1 and page.responses[0].json() == before
+            return None if is_early else page
+
+        _, *results = await asyncio.gather(acting, stop_later(), load_later(self.moment()))
+        assert self.page.responses, f"the client sent no request for {action}"
+        return results
+
+    async def ask_plainly(self):
+        question = plain_question()
+        print("a plain question")
+        self.check(await self.page.act("ask", **question))
+        assert self.page.error is None, f"a plain question failed: {self.page.error}"
+        assert f"done {question['text']}" in json.dumps(self.page.messages[-2:])
+        self.compare(await self.load(), "after a plain question")
+
+    def moment(self):
+        return round(self.random.uniform(0, self.random.choice([0.05, 0.5, 1.5, 3])), 3)
+
+    async def stop(self):
+        assert (await self.page.http.delete("/one/stream")).status_code == 204
+
+    async def load(self):
+        return self.check(await self.new_page().act("load"))
+
+    def check(self, page):
+        for response in page.responses:
+            assert response.is_success, f"status {response.status_code}: {response.text}"
+            assert SECRET not in response.text, f"{response.url.path} reveals a secret"
+        is_from_server = page.error is None or page.error.startswith("The answer ")
+        assert is_from_server, f"the client failed: {page.error}"
+        return page
+
+    def compare(self, reloaded, when):
+        lines = list(differences(self.page.messages, reloaded.messages))
+        lines += differences(self.page.approvals, reloaded.approvals, "approvals")
+        assert not lines, "\n".join([f"a page that loaded {when} differs:", *lines[:12]])
+
+
+async def converse(node, protocol, seed):
+    random = Random(seed)
+    cls = random.choice(CHATS)
+    numbers = count()
+    SCRIPTS.clear()
+    npm_pages.send(node, action="reset")
+    async with one_on_b(cls) as (cluster, _):
+
+        def new_page():
+            agents = cluster.hosts[random.choice("abc")].agents
+            app = ChatApp(lambda _, id_: agents.get(cls, id_), protocol=protocol)
+            return npm_pages.Page(node, f"tab{next(numbers)}", app, protocol)
+
+        try:
+            await User(random, new_page).converse()
+        finally:
+            print(cls.__name__, *(f"{key}: {script}" for key, script in SCRIPTS.items()), sep="\n")
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("protocol", ["vercel-ai", "ag-ui"])
+def test_a_reloaded_page_equals_the_live_one(node, protocol, seed):
+    run_scenario(converse(node, protocol, seed))
+
+
+def test_a_history_that_loses_a_message_is_noticed(node, monkeypatch):
+    history = ChatApp._history
+
+    async def without_first_message(*args, **kwargs):
+        return (await history(*args, **kwargs))[1:]
+
+    monkeypatch.setattr(ChatApp, "_history", without_first_message)
+    with pytest.raises(AssertionError, match="differs"):
+        run_scenario(converse(node, "vercel-ai", 0))
