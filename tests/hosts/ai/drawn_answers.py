@@ -138,14 +138,14 @@ def chunks_of(key, response, info):
     calls, text = response.calls, response.text
     if response.output:
         value = json.dumps(
-            {"title": f"done {key}", "stars": 5 if response.output == "valid" else []}
+            {"title": f"done{key}", "stars": 5 if response.output == "valid" else []}
         )
         if info.output_tools:
             calls = [(info.output_tools[0].name, value, None)]
         elif info.model_request_parameters.output_mode == "prompted":
             text = value
         else:
-            text = f"{text} done {key}"
+            text = f"{text} done{key}"
     if response.thinking:
         yield {"thinking": DeltaThinkingPart(content="Let me ")}
         yield {"thinking": DeltaThinkingPart(content="think.", signature="signed")}

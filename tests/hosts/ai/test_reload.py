@@ -5,7 +5,6 @@ seeds, set `QUORATE_CHATS=100:200`.
 """
 
 import asyncio
-import json
 import os
 from itertools import count, zip_longest
 from random import Random
@@ -131,7 +130,7 @@ class User:
         print("a plain question")
         self.check(await self.page.act("ask", **question))
         assert self.page.error is None, f"a plain question failed: {self.page.error}"
-        assert f"done {question['text']}" in json.dumps(self.page.messages[-2:])
+        assert f"done{question['text']}" in self.page.responses[0].text
         self.compare(await self.load(), "after a plain question")
 
     def moment(self):
