@@ -60,12 +60,12 @@ from quorate.hosts.ai.partial_answer import (
     has_failed_specialist,
     has_unknown_outcome,
 )
-from quorate.hosts.ai.question_ids import RETRIED, key_of, prompt_in, with_run
+from quorate.hosts.ai.question_ids import RETRIED, digest, key_of, prompt_in, with_run
 from quorate.hosts.ai.reply_decoding import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.state_quota import Room
 from quorate.hosts.ai.tools import AGAIN, CALL_S
-from quorate.hosts.ai.transcript import DRAFT, PATIENT, Transcript, in_turn
+from quorate.hosts.ai.transcript import DRAFT, LOG, PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 from quorate.hosts.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
@@ -544,6 +544,23 @@ class Chat(Agent):
         if await self._line():  # the caller may have seen a run end before this host did
             await PATIENT.call(self._activation.host.context.group.read_point, "linearizable", None)
         return await self._line()
+
+    @shared
+    async def view_version(self) -> str:
+        """Summarise what a page shows, for `ChatApp`, without reading the conversation.
+
+        Returns:
+            A value that changes with the messages, the open questions and the waiting approvals.
+
+        Raises:
+            Unavailable: The chat cannot be reached.
+        """
+        events = await self.state.events(LOG, consistency="strong").version(level="linearizable")
+        machine = self._activation.host.context.group.machine
+        # An answer that ended early stays in the stored queue, and a retry changes its run's row.
+        rows = [machine.kv_get(run, RUNS) for run, *_ in await self.state.get(LINE, default=[])]
+        runs = [row.key if self._is_open(row.key) else row.mod_revision for row in rows if row]
+        return digest(self._activation.life, events, runs, await self.approvals())
 
     async def _line(self) -> list[Question]:
         line = [Question(*one) for one in await self.state.get(LINE, default=[])]

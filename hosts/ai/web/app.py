@@ -49,6 +49,7 @@ from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import log, public_result, public_text
 from quorate.hosts.ai.question_ids import by_question, digest, key_of
 from quorate.hosts.ai.values import Question
+from quorate.hosts.ai.web.changes import changes
 from quorate.hosts.ai.web.protocol import ChatPost, Content, Decision, Json, Protocol, field_of
 from quorate.hosts.ai.web.sse_stream import END, AnswerResponse, SseId, hash_of
 from quorate.hosts.ai.web.writer import Writer
@@ -61,6 +62,7 @@ CHAT_ID_CHARS_MAX: Final = 100
 ATTEMPTS_MAX: Final = 5
 """The number of attempts for a call to the cluster, which is enough to outlast a failover."""
 STOP_WAIT_S: Final = 10.0
+SSE_HEADERS: Final = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 STALE: Final = "this question has been answered or removed: load the conversation again"
 KEPT: Final = "kept:"
 PENDING: Final = "pending:"
@@ -71,8 +73,8 @@ class ChatApp:
     """An ASGI application that serves chats over the Vercel AI protocol or AG-UI.
 
     Mount it in Starlette or FastAPI. `POST /` asks a question or decides on approvals,
-    `GET /{id}/stream` resumes an answer, `DELETE /{id}/stream` stops it, and `GET /{id}/messages`
-    returns the conversation.
+    `GET /{id}/stream` resumes an answer, `DELETE /{id}/stream` stops it, `GET /{id}/messages`
+    returns the conversation, and `GET /{id}/changes` reports when that has changed.
 
     Args:
         chat_of: Called as `chat_of(request, id)` for every request, and may be async. It returns
@@ -109,6 +111,7 @@ class ChatApp:
                 Route("/{id}/stream", _with_errors(self._resume), methods=["GET"]),
                 Route("/{id}/stream", _with_errors(self._stop), methods=["DELETE"]),
                 Route("/{id}/messages", _with_errors(self._messages), methods=["GET"]),
+                Route("/{id}/changes", _with_errors(self._changes), methods=["GET"]),
             ]
         )
 
@@ -155,6 +158,11 @@ class ChatApp:
     async def _messages(self, request: Request) -> Response:
         chat = await self._chat(request, request.path_params["id"])
         return JSONResponse(await self._history(chat), headers={"Cache-Control": "no-store"})
+
+    async def _changes(self, request: Request) -> Response:
+        chat = await self._chat(request, request.path_params["id"])
+        events = changes(chat, _runs_of(chat), request.headers.get("last-event-id", ""))
+        return StreamingResponse(events, headers=SSE_HEADERS, media_type="text/event-stream")
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -306,10 +314,9 @@ class ChatApp:
         protocol = self._protocol(chat_id, answer_id, posted, self._version)
         resync = posted is None or not posted.is_last
         body = AnswerResponse(chat, run, Writer(protocol, answer_id, earlier), start, skip, resync)
-        headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         return StreamingResponse(
             (text async for text in body.frames() if text),
-            headers=headers | dict(protocol.stream.response_headers or {}),
+            headers=SSE_HEADERS | dict(protocol.stream.response_headers or {}),
             media_type="text/event-stream",
         )
 
