@@ -35,10 +35,12 @@ from quorate.core.errors import (
 )
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
+from quorate.hosts.agents.runs.output import EventChannel
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER, RUNS
 from quorate.hosts.agents.runs.steps import StepCall, Steps, current_run, patched, step
 from quorate.hosts.ai import durable_backend, files, partial_answer
+from quorate.hosts.ai.answer_view import ending_event, output_events, view_of, with_view
 from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import OVERTAKEN, Approvals
 from quorate.hosts.ai.context_trimming import Shortener
@@ -53,6 +55,7 @@ from quorate.hosts.ai.conversation import (
 from quorate.hosts.ai.delegation import Delegation, Specialist
 from quorate.hosts.ai.event_writer import Reporter
 from quorate.hosts.ai.export import exported, imported, pages
+from quorate.hosts.ai.page_messages import PageMessages
 from quorate.hosts.ai.partial_answer import (
     FAILED,
     STOPPED,
@@ -64,6 +67,7 @@ from quorate.hosts.ai.question_ids import RETRIED, digest, key_of, prompt_in, wi
 from quorate.hosts.ai.reply_decoding import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.state_quota import Room
+from quorate.hosts.ai.stored_events import Stored
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import DRAFT, LOG, PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
@@ -192,6 +196,10 @@ class Chat(Agent):
     @cached_property
     def _room(self) -> Room:
         return Room(self._activation, self._transcript)
+
+    @cached_property
+    def _page_messages(self) -> PageMessages:
+        return PageMessages(self._activation)
 
     # --- settings ---------------------------------------------------------------------------------
 
@@ -328,8 +336,11 @@ class Chat(Agent):
         parts = files.parts_of([question])
         chars, files_bytes = files.chars_of(prompt), sum(map(len, parts.values()))
 
+        page_message = await self._page_messages.get(run.id) if run.events() else None
+
         def event_of(messages: list[ModelMessage]) -> Event:
-            messages = with_run(files.detached(messages, parts), run.id, bool(run.retries))
+            messages = files.detached(messages, parts)
+            messages = with_run(messages, run.id, bool(run.retries), page_message)
             return fitting(messages, self._room.exchange_bytes_max)
 
         async def run_tool(call_id: str, body: Callable[[], Awaitable[object]]) -> object:
@@ -352,7 +363,11 @@ class Chat(Agent):
             if is_kept and (channel := run.events()):  # not a dry run
                 texts = (event["text"] for event in channel.items() if event["kind"] == "text")
                 mark = STOPPED if run.is_cancelled() else FAILED
-                closed = partial(draft.closed, question, "".join(texts), mark, error)
+                text, ending = "".join(texts), ending_event(is_stopped=run.is_cancelled())
+
+                def closed(stored: Event | None, cause: BaseException = error) -> Event:
+                    event = draft.closed(question, text, mark, cause, stored)
+                    return self._with_view(event, channel, ending)
 
                 async def close() -> None:
                     if parts and not await self._room.missing_bytes(files_bytes):
@@ -387,13 +402,13 @@ class Chat(Agent):
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
-        reporter = Reporter()
+        reporter = Reporter(settings.tools)
         agent = await agent_of(
             self,
             self._services,
             settings,
             partial(self._approved, settings, reporter),
-            (reporter, draft, gate, shortener),
+            (reporter, draft, gate, shortener, files.FileNames()),
         )
         context = await self._context(conversation, chars, settings, shortener)
         result = await durable_backend.DurableAgent(
@@ -413,7 +428,11 @@ class Chat(Agent):
         )
         if shortener.note is not None:
             await step("shortened", self._append, shortener.note, retry=PATIENT)
-        await step("keep", self._keep, body.id, event_of(result.new_messages()), retry=PATIENT)
+        reporter.on_answered(result.response)
+        event = event_of(result.new_messages())
+        if channel := body.events():
+            event = self._with_view(event, channel, *output_events(result.output))
+        await step("keep", self._keep, body.id, event, retry=PATIENT)
         usage.incr(shortener.usage)
         if body.events():  # a dry run has no host
             self._delegation.add_usage(body.id, usage)
@@ -421,6 +440,10 @@ class Chat(Agent):
         reason = result.response.finish_reason
         # A call of the output tool is the normal end of structured output.
         return with_note(reply, "stop" if reason in (None, "tool_call") else reason)
+
+    def _with_view(self, event: Event, channel: EventChannel, *last: Stored) -> Event:
+        """Add what a page has been shown to an exchange."""
+        return with_view(event, [*view_of(channel.items()), *last], self._room.exchange_bytes_max)
 
     async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
         """Wait for the earlier answers and for room, and return the conversation at that time."""
@@ -662,7 +685,8 @@ class Chat(Agent):
             for run in reversed(runs):
                 await self._services.all_runs.get(run).cancel()
                 await self._wait_ended(run)
-            return key_of(question_id), pending[: len(pending) - len(runs)]
+            key = question if isinstance(question, str) else key_of(question_id)
+            return key, pending[: len(pending) - len(runs)]
 
         key, ahead = await step("stop", stop, retry=PATIENT)
         # A question that was stopped in the queue appears only after the answers ahead of it.
@@ -693,11 +717,14 @@ class Chat(Agent):
         return version
 
     @shared
-    async def find_question(self, key: str, text: str) -> tuple[str, bool, bool, bool] | None:
+    async def find_question(
+        self, key: str | None, text: str
+    ) -> tuple[str, bool, bool, bool] | None:
         """Look up a browser's message, for `ChatApp`.
 
         Args:
             key: The key of the question, which `say` and `regenerate` take in place of a number.
+                None means the last question that has been answered.
             text: The text that the browser shows.
 
         Returns:
@@ -718,6 +745,33 @@ class Chat(Agent):
         is_last = not line and position == conversation.find(None)
         is_retried = (message.metadata or {}).get(RETRIED, False)
         return position[1], text in (stored, stored[:SHOWN_CHARS]), is_last, is_retried
+
+    async def keep_page_message(self, run: str, message: str) -> None:
+        """Store the ID and the metadata of a browser's message before it is asked, for `ChatApp`.
+
+        Args:
+            run: The ID that the answer's run will have.
+            message: The message as JSON, without its texts and files.
+
+        Raises:
+            LimitExceeded: The chat's state is full.
+        """
+        await self._page_messages.put(run, message)
+
+    @shared
+    async def open_question(self, run: str) -> tuple[Any, Any]:
+        """Read all of an unanswered question, for `ChatApp`.
+
+        Args:
+            run: The ID of the answer's run.
+
+        Returns:
+            The question as `say` got it, and the browser's message. Each is None if unknown.
+
+        Raises:
+            Unavailable: The chat cannot be reached.
+        """
+        return self._page_messages.question_of(run), await self._page_messages.get(run)
 
     # --- tool approvals ---------------------------------------------------------------------------
 

@@ -32,10 +32,18 @@ from quorate.hosts.agents.runs.rows import OVER, PIECES, STEPS, step_key
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.steps import emit
 from quorate.hosts.agents.runs.watch import answer_of, find_run
-from quorate.hosts.ai.event_writer import DELTA_CHARS_MAX, REDACTED, Stored, stored
-from quorate.hosts.ai.events import ApprovalRequest, TextDelta, ToolCall, ToolProgress, ToolResult
+from quorate.hosts.ai.event_writer import DELTA_CHARS_MAX
+from quorate.hosts.ai.events import (
+    PAGE,
+    ApprovalRequest,
+    TextDelta,
+    ToolCall,
+    ToolProgress,
+    ToolResult,
+)
 from quorate.hosts.ai.partial_answer import SPECIALIST_EFFECTS
 from quorate.hosts.ai.public_errors import kind_of
+from quorate.hosts.ai.stored_events import REDACTED, Stored, stored
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import in_turn
 from quorate.hosts.ai.values import Approval, Usage
@@ -257,7 +265,7 @@ async def _forwarded(child: Run[Any], call_id: str) -> AsyncIterator[Stored]:
                 event = {"kind": ""}
             else:
                 lengths.append(len(text))
-            kind = event["kind"]
+            kind = event["kind"]  # what only the child's page gets is an empty text
             if kind == TextDelta.kind:
                 text += event["text"]
             elif kind == ToolCall.kind and text and not text.endswith("\n"):
@@ -272,7 +280,8 @@ async def _forwarded(child: Run[Any], call_id: str) -> AsyncIterator[Stored]:
             if id_ in open_calls and (is_shown or kind != ToolProgress.kind):
                 if kind == ToolResult.kind:
                     del open_calls[id_]
-                    event["content"] = event["content"] if is_shown else REDACTED
+                    if not is_shown:
+                        event |= {"content": REDACTED, PAGE: {}}
                 yield {**event, "call_id": id_}
     for id_, tool in open_calls.items():
         yield stored(ToolResult(id_, tool, "The answer ended before this call returned.", "failed"))

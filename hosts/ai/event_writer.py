@@ -7,9 +7,8 @@ written once, so a replay adds only what a crash lost, and events need no steps 
 
 from __future__ import annotations
 
-import json
 from collections import Counter
-from collections.abc import AsyncIterable, AsyncIterator, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from pydantic_ai import RunContext
@@ -18,10 +17,13 @@ from pydantic_ai.messages import (
     AgentStreamEvent,
     BaseToolCallPart,
     BaseToolReturnPart,
-    FunctionToolCallEvent,
+    FilePart,
     FunctionToolResultEvent,
+    ModelResponse,
     NativeToolCallPart,
     NativeToolReturnPart,
+    OutputToolCallEvent,
+    OutputToolResultEvent,
     PartDeltaEvent,
     PartEndEvent,
     PartStartEvent,
@@ -29,6 +31,7 @@ from pydantic_ai.messages import (
     TextPartDelta,
     ThinkingPart,
     ThinkingPartDelta,
+    ToolCallEvent,
     ToolCallPart,
     ToolCallPartDelta,
 )
@@ -37,38 +40,44 @@ from pydantic_core import to_json
 
 from quorate.hosts.agents.runs.output import StepOutput
 from quorate.hosts.agents.runs.steps import current_run
-from quorate.hosts.ai import files
+from quorate.hosts.ai import stored_events
 from quorate.hosts.ai.events import (
+    PAGE,
     ApprovalDecision,
     ApprovalRequest,
-    ChatEvent,
     PartialOutput,
     TextDelta,
     ThinkingDelta,
-    ToolCall,
-    ToolResult,
 )
+from quorate.hosts.ai.stored_events import Stored, fitting_args, for_page, stored
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.user_code.value_validation import encoded
 
-VALUE_BYTES_MAX: Final = 64 * 1024
-"""Arguments and results whose JSON is larger are truncated in events."""
 DELTA_CHARS_MAX: Final = 16 * 1024
 """A longer delta is split."""
-REDACTED: Final = "[REDACTED]"
-Stored = dict[str, Any]
+REDACTING_HOOKS: Final = ("after_model_request", "wrap_model_request", "wrap_run_event_stream")
+"""These can change the arguments of a call before its event is written."""
 
 
 class Reporter(AbstractCapability[Any]):
-    """The capability that reports one answer. Create it in the body of the answer's run."""
+    """The capability that reports one answer. Create it in the body of the answer's run.
 
-    def __init__(self) -> None:
+    Args:
+        tools: The chat's `tools`. If a hook among them may redact arguments, none are streamed.
+    """
+
+    def __init__(self, tools: Sequence[object]) -> None:
         run = current_run.get()
         self._channel = None if run is None else run.events()
         self._request = ModelRequestParameters()
         self._counts = Counter[str]()
         self._visibility: dict[str, str | None] = {}
         """The `ui_visibility` of each call."""
+        self._streams_args = all(
+            getattr(type(tool), hook, None) in (None, getattr(AbstractCapability, hook))
+            for tool in tools
+            for hook in REDACTING_HOOKS
+        )
 
     def get_ordering(self) -> CapabilityOrdering:
         return CapabilityOrdering(position="outermost")  # to see events after all other hooks
@@ -86,10 +95,17 @@ class Reporter(AbstractCapability[Any]):
     ) -> AsyncIterable[AgentStreamEvent]:
         try:
             async for event in stream:
-                if isinstance(event, FunctionToolCallEvent):
+                if isinstance(event, OutputToolCallEvent):
+                    self._report(ctx, map(_only_for_page, self._call(event.part)))
+                elif isinstance(event, OutputToolResultEvent):
+                    self._report(ctx, map(_only_for_page, self._result(event.part)))
+                elif isinstance(event, ToolCallEvent):
                     self._report(ctx, self._call(event.part))
                 elif isinstance(event, FunctionToolResultEvent):
                     self._report(ctx, self._result(event.part))
+                    call_id = event.part.tool_call_id
+                    if self._visibility.get(call_id) in (None, "public"):
+                        self._report(ctx, stored_events.file_events(event.content), call_id)
                 yield event
         finally:
             if close := getattr(stream, "aclose", None):
@@ -97,36 +113,34 @@ class Reporter(AbstractCapability[Any]):
 
     def on_asked(self, ctx: RunContext[Any], call_id: str, tool: str, args: Stored) -> None:
         """Report that a call waits for approval."""
-        self._report(ctx, stored(ApprovalRequest(call_id, tool, *_fitting_args(args))))
+        self._report(ctx, [stored(ApprovalRequest(call_id, tool, *fitting_args(args)))])
 
     def on_decided(self, ctx: RunContext[Any], decision: ApprovalDecision) -> None:
         """Report the decision on a call."""
-        args, truncated = (None, False) if decision.args is None else _fitting_args(decision.args)
-        self._report(ctx, {**stored(decision), "args": args, "truncated": truncated})
+        args, truncated = (None, False) if decision.args is None else fitting_args(decision.args)
+        self._report(ctx, [{**stored(decision), "args": args, "truncated": truncated}])
 
-    def _report(self, ctx: RunContext[Any], event: Stored | None) -> None:
-        if self._channel is not None and event is not None:
+    def on_answered(self, response: ModelResponse) -> None:
+        """Report the last response of the answer."""
+        if self._channel is not None:
+            event = stored_events.metadata_event(response)
+            self._channel.add_once(f"{response.run_id}/metadata", encoded(event, "an event"))
+
+    def _report(self, ctx: RunContext[Any], events: Iterable[Stored], call_id: str = "") -> None:
+        for event in events if self._channel is not None else ():
+            shown = event | event.get(PAGE, {})
             # Some models reuse the IDs of calls.
-            name = f"{ctx.run_id}/{ctx.run_step}/{event['kind']}/{event['call_id']}"
+            name = f"{ctx.run_id}/{ctx.run_step}/{shown['kind']}/{call_id or shown['call_id']}"
             self._counts[name] += 1
+            assert self._channel is not None
             self._channel.add_once(f"{name}/{self._counts[name]}", encoded(event, "an event"))
 
-    def _call(self, part: BaseToolCallPart[Any]) -> Stored | None:
+    def _call(self, part: BaseToolCallPart[Any]) -> Iterator[Stored]:
         self._visibility[part.tool_call_id] = part.ui_visibility
-        if part.ui_visibility == "private":
-            return None
-        args = _fitting_args(part.args_as_dict())
-        return stored(ToolCall(part.tool_call_id, part.tool_name, *args))
+        return stored_events.call_events(part)
 
-    def _result(self, part: BaseToolReturnPart[Any]) -> Stored | None:
-        visibility = part.ui_visibility or self._visibility.get(part.tool_call_id)
-        if visibility == "private":
-            return None
-        content, truncated = _fitting(REDACTED if visibility == "redacted" else part.content)
-        if truncated and part.files:  # the start of their base64 would be of no use
-            content, _ = _fitting(files.shown([part.model_response_str(), *part.files]))
-        call_id, tool = part.tool_call_id, part.tool_name
-        return stored(ToolResult(call_id, tool, content, part.outcome, truncated))
+    def _result(self, part: BaseToolReturnPart[Any]) -> Iterator[Stored]:
+        return stored_events.result_events(part, self._visibility.get(part.tool_call_id))
 
     # --- in steps ---------------------------------------------------------------------------------
 
@@ -143,12 +157,13 @@ class Reporter(AbstractCapability[Any]):
             async for event in stream:
                 yield event
             return
-        voice, kinds = StepOutput(self._channel, request_id.get()), dict[int, str]()
+        voice = StepOutput(self._channel, request_id.get())
+        blocks: dict[int, Stored] = {}
         request = request_id.get().rpartition("/")[2]  # its number, from the step's name
         try:
             async for event in stream:
-                for one in self._of_model(event, request, kinds):
-                    await voice.emit(one)
+                for piece in self._of_model(event, request, blocks):
+                    await voice.emit(piece)
                 yield event
         except Exception:
             await self.wait_kept()  # Pydantic AI may keep the partial response
@@ -156,25 +171,36 @@ class Reporter(AbstractCapability[Any]):
         await voice.finish()
 
     def _of_model(
-        self, event: AgentStreamEvent, request: str, kinds: dict[int, str]
+        self, event: AgentStreamEvent, request: str, blocks: dict[int, Stored]
     ) -> Iterator[Stored]:
-        """Convert an event. `kinds` holds the kind of event that each open part gives."""
+        """Convert an event. `blocks` holds the fields that all deltas of an open part share."""
         match event:
             case PartEndEvent(part=NativeToolCallPart() as call):
-                yield from filter(None, [self._call(call)])
+                yield from self._call(call)
             case PartStartEvent(part=NativeToolReturnPart() as result):
-                yield from filter(None, [self._result(result)])
+                yield from self._result(result)
+            case PartStartEvent(part=FilePart() as part) | PartEndEvent(part=TextPart() as part):
+                yield from stored_events.ending_events(part, f"{request}.{event.index}")
             case PartStartEvent() | PartDeltaEvent():
                 text = _text_of(event)
+                name = f"{request}.{event.index}"
                 if isinstance(event, PartStartEvent):
-                    kinds[event.index] = self._kind_of(event.part, text)
-                kind = kinds.get(event.index)
-                key = "delta" if kind == PartialOutput.kind else "text"
-                for at in range(0, len(text) if kind else 0, DELTA_CHARS_MAX):
-                    part = f"{request}.{event.index}"
-                    yield {"kind": kind, "part": part, key: text[at : at + DELTA_CHARS_MAX]}
+                    blocks[event.index] = self._block_of(event.part, text, blocks)
+                block = blocks.get(event.index)
+                for at in range(0, len(text) if block else 0, DELTA_CHARS_MAX):
+                    yield _delta(blocks[event.index], name, text[at : at + DELTA_CHARS_MAX])
             case _:
                 pass
+
+    def _block_of(self, part: object, start: str, blocks: dict[int, Stored]) -> Stored:
+        if kind := self._kind_of(part, start):
+            return {"kind": kind}
+        if isinstance(part, ToolCallPart) and part.ui_visibility != "private":
+            block = {"call_id": part.tool_call_id, "tool": part.tool_name}
+            is_known = any(other.get("call_id") == part.tool_call_id for other in blocks.values())
+            if self._streams_args and not is_known and not isinstance(part.args, dict):
+                return block
+        return {}
 
     def _kind_of(self, part: object, start: str) -> str:
         request = self._request
@@ -206,25 +232,13 @@ def _text_of(event: PartStartEvent | PartDeltaEvent) -> str:
             return ""
 
 
-def stored(event: ChatEvent) -> Stored:
-    """Return the stored form of an event."""
-    return {"kind": event.kind, **vars(event)}
+def _delta(block: Stored, name: str, text: str) -> Stored:
+    if "call_id" in block:
+        return for_page("args", name, **block, delta=text)
+    return {**block, "part": name, "delta" if block["kind"] == PartialOutput.kind else "text": text}
 
 
-def _fitting(value: object) -> tuple[Any, bool]:
-    """Return the value as JSON data, or the start of its text and True. It never fails."""
-    try:
-        data = to_json(value, bytes_mode="base64", inf_nan_mode="null", serialize_unknown=True)
-        if len(data) <= VALUE_BYTES_MAX:
-            plain = json.loads(data)
-            encoded(plain, "an event")
-            return plain, False
-    except Exception:  # for example, a value that is nested too deeply
-        return "(This value cannot be shown.)", True
-    start = (value.encode() if isinstance(value, str) else data)[:VALUE_BYTES_MAX]
-    return start.decode(errors="ignore"), True
-
-
-def _fitting_args(args: Stored) -> tuple[Stored, bool]:
-    plain, truncated = _fitting(args)
-    return {"args": plain} if truncated else plain, truncated
+def _only_for_page(event: Stored) -> Stored:
+    fields: Stored = event | event.get(PAGE, {})
+    fields.pop(PAGE, None)
+    return for_page(fields.pop("kind"), **fields)

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 END_S: Final = 10.0
 """How long a reader that got an error waits to learn whether it is the run's own."""
+PAGE: Final = "page"
+"""The field of a stored event that only `ChatApp` reads: see `stored_events.py`."""
 
 
 @dataclass(frozen=True)
@@ -172,6 +174,9 @@ class ChatEvents(AsyncIterator[ChatEvent]):
         self._pieces: RunPieces = run.pieces(channel="events")
         self._output = ("", "")
         """The part and the text of the last partial output."""
+        self._count = 0
+        self._was_read: list[bool] = []
+        """For each stored event that still stands, whether it has a typed form."""
         self._ended = False
 
     def __aiter__(self) -> Self:
@@ -185,19 +190,23 @@ class ChatEvents(AsyncIterator[ChatEvent]):
                 end = await self._end(error)
                 self._ended = True
                 return end
-            event = self._decoded(piece)
-            if self._pieces.cursor > self.cursor:
-                self.cursor = self._pieces.cursor
-                if event is not None:
+            if (event := self._decoded(piece)) is not None:
+                self._count += 1
+                if self._count > self.cursor:
+                    self.cursor = self._count
                     return event
         raise StopAsyncIteration
 
     def _decoded(self, piece: Any) -> ChatEvent | None:
-        """Return None for a kind that a later release added."""
+        """Return None for a kind that a later release added, and for what only a page gets."""
         if isinstance(piece, TakenBack):
             self._output = ("", "")
-            return Retraction(piece.pieces)
-        if (kind := _KINDS.get(piece["kind"])) is PartialOutput:
+            count = sum(self._was_read[-piece.pieces :])
+            del self._was_read[-piece.pieces :]
+            return Retraction(count) if count else None
+        kind = None if "kind" in piece.get(PAGE, ()) else _KINDS.get(piece["kind"])
+        self._was_read.append(kind is not None)
+        if kind is PartialOutput:
             before = self._output[1] if self._output[0] == piece["part"] else ""
             self._output = piece["part"], before + piece["delta"]
             return PartialOutput(piece["part"], piece["delta"], self._output[1])
@@ -221,6 +230,13 @@ class ChatEvents(AsyncIterator[ChatEvent]):
             raise why
         reason = note_of(reply) or self._run.describe().get("answer_note", "")
         return End(with_note(Reply(reply[0], Usage(*reply[1])), reason))
+
+
+class StoredEvents(ChatEvents):
+    """Yields each event in its stored form, or as a `TakenBack`, and then `End`."""
+
+    def _decoded(self, piece: Any) -> Any:
+        return piece
 
 
 def events_of(run: Run[Any], *, after: int = 0) -> ChatEvents:

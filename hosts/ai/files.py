@@ -6,12 +6,15 @@ its place, with a reference in its metadata. The model gets that text if the fil
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256
 from typing import Any, Final, NamedTuple, cast
 
 from pydantic import ConfigDict, TypeAdapter, ValidationError
+from pydantic_ai import RunContext
+from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.messages import (
     BinaryContent,
     CachePoint,
@@ -23,6 +26,7 @@ from pydantic_ai.messages import (
     UserContent,
     UserPromptPart,
 )
+from pydantic_ai.models import ModelRequestContext
 
 from quorate.core.errors import UsageError
 
@@ -37,6 +41,7 @@ FILE_CHARS: Final = 4500
 BYTES_PER_CHAR: Final = 200
 """For documents, audio and video."""
 URL_SHOWN_CHARS: Final = 200
+_HASH: Final = re.compile("[0-9a-f]{6}")
 Prompt = str | Sequence[UserContent]
 _CONTENT: Final = TypeAdapter(list[UserContent], config=ConfigDict(val_json_bytes="base64"))
 
@@ -150,12 +155,12 @@ def _items(messages: Sequence[ModelMessage]) -> Iterator[UserContent]:
 
 
 def _mapped(
-    messages: Sequence[ModelMessage], change: Callable[[UserContent], UserContent]
+    messages: Sequence[ModelMessage], change: Callable[[UserContent], Sequence[UserContent]]
 ) -> list[ModelMessage]:
     def changed(part: Any) -> Any:
         if not isinstance(part, UserPromptPart) or isinstance(part.content, str):
             return part
-        return replace(part, content=[change(item) for item in part.content])
+        return replace(part, content=[new for item in part.content for new in change(item)])
 
     return [
         replace(one, parts=[*map(changed, one.parts)]) if isinstance(one, ModelRequest) else one
@@ -181,10 +186,10 @@ def parts_of(messages: Sequence[ModelMessage]) -> dict[str, bytes]:
 def detached(messages: Sequence[ModelMessage], stored: Container[str]) -> list[ModelMessage]:
     """Replace each file whose keys are in `stored` with a reference."""
 
-    def detach(item: UserContent) -> UserContent:
+    def detach(item: UserContent) -> list[UserContent]:
         if isinstance(item, BinaryContent) and (file := _file_of(item)).part_keys()[0] in stored:
-            return TextContent(shown(item), metadata={MARK: list(file)})
-        return item
+            return [TextContent(shown(item), metadata={MARK: list(file)})]
+        return [item]
 
     return _mapped(messages, detach)
 
@@ -192,16 +197,32 @@ def detached(messages: Sequence[ModelMessage], stored: Container[str]) -> list[M
 def attached(messages: Sequence[ModelMessage], parts: Mapping[str, bytes]) -> list[ModelMessage]:
     """Replace each reference with its file, if `parts` has all of it."""
 
-    def attach(item: UserContent) -> UserContent:
+    def attach(item: UserContent) -> list[UserContent]:
         file = reference(item)
         if file is None or not all(key in parts for key in file.part_keys()):
-            return item
+            return [item]
         content = BinaryContent(
             b"".join(map(parts.__getitem__, file.part_keys())),
             media_type=file.media_type,
             identifier=file.identifier,
             vendor_metadata=file.vendor_metadata,
         )
-        return BinaryContent.narrow_type(content)
+        return [BinaryContent.narrow_type(content)]
 
     return _mapped(messages, attach)
+
+
+class FileNames(AbstractCapability[Any]):
+    """Tells the model the name of each named file, because providers get only the bytes."""
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        def named(item: UserContent) -> list[UserContent]:
+            # Without a name, Pydantic AI's identifier is the start of a hash.
+            if isinstance(item, BinaryContent) and not _HASH.fullmatch(item.identifier):
+                return [f"The next file is {item.identifier!r}.", item]
+            return [item]
+
+        request_context.messages = _mapped(request_context.messages, named)
+        return request_context

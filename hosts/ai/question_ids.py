@@ -20,6 +20,8 @@ from quorate.hosts.ai import files
 
 RUN: Final = "quorate.run"
 RETRIED: Final = "quorate.retried"
+VIEW: Final = "quorate.view"
+MESSAGE: Final = "quorate.message"
 """Keys in the metadata of a question's message, which every release stores and exports."""
 
 
@@ -35,9 +37,13 @@ def key_of(question_id: str) -> str:
     return match[1] if match else digest(question_id)
 
 
-def with_run(messages: Sequence[ModelMessage], run: str, is_retried: bool) -> list[ModelMessage]:
-    """Record the run of an exchange in its first message."""
+def with_run(
+    messages: Sequence[ModelMessage], run: str, is_retried: bool, page_message: object
+) -> list[ModelMessage]:
+    """Record the run of an exchange in its first message, and the page's message if it has one."""
     metadata = {**(messages[0].metadata or {}), RUN: run, RETRIED: is_retried}
+    if page_message is not None:
+        metadata[MESSAGE] = page_message
     return [replace(messages[0], metadata=metadata), *messages[1:]]
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Final, cast
 
 from ag_ui import core
@@ -18,10 +18,13 @@ from quorate.hosts.ai.web.protocol import (
     Decision,
     Json,
     Protocol,
+    Slot,
+    as_json,
     check_count,
     content_of,
+    events_in,
     newest_question,
-    numbered,
+    text_slots,
 )
 
 DECISION_SCHEMA: Final[Json] = {
@@ -40,6 +43,7 @@ class AgUi(Protocol):
     id_fields = ("message_id", "parent_message_id", "entity_id")
 
     def __init__(self, chat_id: str, answer_id: str, posted: ChatPost | None, version: int) -> None:
+        self.answer_id = answer_id
         self._events = self.stream = (
             AGUIEventStream[Any, Any](thread_id=chat_id, run_id=answer_id)
             if posted is None
@@ -56,30 +60,81 @@ class AgUi(Protocol):
         question = [one for one in given.messages if one.role == "user"][-1]
         # A new run ID alone is no request to regenerate: a client also reconnects with one.
         props = body.get("forwardedProps")
-        regenerate = isinstance(props, dict) and cast(Json, props).get("regenerate") is True
+        props = cast(Json, props) if isinstance(props, dict) else {}
+        shown = as_json(given.messages[: given.messages.index(question) + 1])
         return ChatPost(
-            question.id,
-            content_of(AGUIAdapter.load_messages([question])),
+            shown[-1],
+            content_of(AGUIAdapter.load_messages([question]), AgUi.slots(shown[-1])),
             is_last=index == len(messages) - 1,
             decisions=[_decision(entry) for entry in given.resume or ()],
-            action="regenerate" if regenerate else "ask or edit",
+            action="regenerate" if props.get("regenerate") is True else "ask or edit",
             request_id=given.run_id,
-            shown=[
-                one.model_dump(mode="json", by_alias=True, exclude_none=True)
-                for one in given.messages[: given.messages.index(question) + 1]
-            ],
+            shown=shown,
+            last_seen_id=str(props.get("lastSeenId") or ""),
             run_input=given,
         )
 
     @staticmethod
-    def dump(messages: Sequence[ModelMessage], prefix: str) -> list[Json]:
-        return numbered(AGUIAdapter.dump_messages(messages), prefix)
+    def slots(message: Json) -> Iterator[Slot]:
+        parts = message.get("content", [])
+        if not isinstance(parts, list):
+            yield from text_slots(message, "content")
+        for part in cast("list[Json]", parts) if isinstance(parts, list) else ():
+            details = cast(Json, part["metadata"]) if type(part.get("metadata")) is dict else part
+            if part["type"] == "text":
+                yield from text_slots(part, "text")
+            else:
+                source = part.get("source", part)
+                key = next((key for key in ("data", "url") if key in source), "value")
+                yield Slot(source, key, is_file=True, name=details.get("filename"))
 
-    def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> list[Any]:
+    @staticmethod
+    def dump(messages: Sequence[ModelMessage]) -> list[Json]:
+        return as_json(AGUIAdapter.dump_messages(messages))
+
+    @staticmethod
+    def messages(frames: Sequence[str]) -> list[Json]:
+        messages: dict[str, Json] = {}
+        calls: dict[str, tuple[Json, list[Json]]] = {}  # with the results after their message
+        results: dict[str, list[Json]] = {}
+        for event in events_in(frames):
+            id_, call_id = event.get("messageId", ""), event.get("toolCallId", "")
+            match event["type"]:
+                case "TEXT_MESSAGE_START" | "REASONING_MESSAGE_START":
+                    messages.setdefault(id_, {"id": id_, "role": event["role"], "content": ""})
+                case "TEXT_MESSAGE_CONTENT" | "REASONING_MESSAGE_CONTENT" if id_ in messages:
+                    messages[id_]["content"] += event["delta"]
+                case "ACTIVITY_SNAPSHOT":
+                    activity = {key: event[key] for key in ("activityType", "content")}
+                    messages[id_] = {"id": id_, "role": "activity", **activity}
+                case "TOOL_CALL_START" if call_id in calls:
+                    calls[call_id][0]["arguments"] = ""
+                case "TOOL_CALL_START" if parent := messages.get(event.get("parentMessageId", "")):
+                    function = {"name": event["toolCallName"], "arguments": ""}
+                    call = {"id": call_id, "type": "function", "function": function}
+                    parent.setdefault("toolCalls", []).append(call)
+                    calls[call_id] = function, results.setdefault(parent["id"], [])
+                case "TOOL_CALL_ARGS" if call_id in calls:
+                    calls[call_id][0]["arguments"] += event["delta"]
+                case "TOOL_CALL_RESULT" if call_id in calls:
+                    result = {"toolCallId": call_id, "content": event["content"]}
+                    messages[id_] = {"id": id_, "role": "tool", **result}
+                    calls.pop(call_id)[1].append(messages[id_])
+                case "REASONING_ENCRYPTED_VALUE" if message := messages.get(event["entityId"]):
+                    message["encryptedValue"] = event["encryptedValue"]
+                    if message["role"] == "tool":  # the value is the outcome of a failed call
+                        message["error"] = message["content"]
+                case _:
+                    pass
+        others = (message for message in messages.values() if message["role"] != "tool")
+        return [message for other in others for message in (other, *results.get(other["id"], ()))]
+
+    def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> str:
         if drops_thinking and all(one["role"] != "reasoning" for one in messages):
             # A client keeps its own reasoning messages unless the snapshot has one.
             messages = [*messages, {"id": "taken-back", "role": "reasoning", "content": ""}]
-        return [core.MessagesSnapshotEvent.model_validate({"messages": messages})]
+        snapshot = core.MessagesSnapshotEvent.model_validate({"messages": messages})
+        return self._events.encode_event(snapshot)
 
     def reset_step(self) -> None:
         return None
@@ -93,9 +148,6 @@ class AgUi(Protocol):
     def set_finish_reason(self, event: Any, reason: str) -> None:
         if isinstance(event, core.RunFinishedEvent):
             event.result = {"finishReason": reason}
-
-    def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
-        return []
 
     async def paused(self, asks: dict[str, Approval]) -> AsyncIterator[Any]:
         interrupts = [

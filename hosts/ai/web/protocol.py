@@ -2,25 +2,75 @@
 
 from __future__ import annotations
 
+import json
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final, Literal, NamedTuple, cast
+from typing import Any, ClassVar, Final, Literal, NamedTuple, Self, cast
+from urllib.parse import quote, unquote
 
 from pydantic_ai.messages import (
     BinaryContent,
     ModelMessage,
     TextContent,
+    UserContent,
     UserPromptPart,
 )
 from pydantic_ai.ui import UIEventStream
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.hosts.ai import files
 from quorate.hosts.ai.values import Approval
 
 Json = dict[str, Any]
 Content = list[str | BinaryContent]
 ITEMS_MAX: Final = 20_000
+MARK_CHARS_MAX: Final = 1000
+NAME_CHARS_MAX: Final = 255
+
+
+class SseId(NamedTuple):
+    """A place in an answer, which the browser gets as an event ID or an approval ID."""
+
+    run: str
+    start: int = 0
+    """The number of the answer's events that earlier responses covered."""
+    detail: str = "0"
+    """In an event ID, the number of frames sent, or `END`. In an approval ID, the call's hash."""
+
+    def __str__(self) -> str:
+        return f"{self.start}:{self.detail}:{quote(self.run, safe='')}"
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        match text.split(":") if len(text) <= MARK_CHARS_MAX else None:
+            case [start, detail, run] if start.isdecimal() and len(start + detail) < 50 and run:
+                return cls(unquote(run), int(start), detail)
+            case _:
+                raise UsageError(f"{text!r:.80} is not an ID that this server sent")
+
+
+class Slot(NamedTuple):
+    """The place of a text or a file in a browser's message. The chat stores those by themselves."""
+
+    owner: Json
+    key: str
+    is_file: bool
+    name: object = None
+    """The name of the file."""
+
+    def fill(self, item: UserContent) -> None:
+        """Put a stored text or file back."""
+        if isinstance(item, BinaryContent):
+            self.owner[self.key] = item.data_uri if self.key == "url" else item.base64
+        else:
+            self.owner[self.key] = files.shown(item)
+
+
+def text_slots(owner: Json, key: str) -> Iterator[Slot]:
+    """Yield the slot of a text, unless it is blank and therefore not stored."""
+    if owner[key] is None or owner[key].strip():
+        yield Slot(owner, key, is_file=False)
 
 
 class Decision(NamedTuple):
@@ -36,21 +86,29 @@ class Decision(NamedTuple):
 class ChatPost:
     """The parts of a request body that the server uses."""
 
-    message_id: str
-    """The ID of the newest user message."""
+    message: Json
+    """The newest user message."""
     content: Content
     is_last: bool
     """Whether that message is the last one in the body."""
     decisions: list[Decision] = field(default_factory=list[Decision])
     action: Literal["ask", "ask or edit", "edit", "regenerate"] = "ask"
-    """With "ask or edit", a known message that has a new content is an edit."""
+    """With "ask or edit", a known message with a new content is an edit if `shown` says so."""
     request_id: str = ""
     """Differs for each action of the user, if the browser sends it."""
     answer_id: str = ""
     """The message to regenerate, if the browser names it."""
+    names_target: bool = True
+    """False if a request to regenerate only means the last answer that its page shows."""
     shown: list[Json] = field(default_factory=list[Json])
     """The browser's messages up to the question. They go back to it, and never to the model."""
+    last_seen_id: str = ""
+    """The last message that the page showed before this action, if the browser names it."""
     run_input: Any = None
+
+    @property
+    def message_id(self) -> str:
+        return self.message["id"]
 
 
 def newest_question(body: Json) -> tuple[list[Any], int]:
@@ -76,17 +134,22 @@ def check_count(items: int, what: str) -> None:
         raise LimitExceeded(f"the request has {items} {what}: send at most {ITEMS_MAX}")
 
 
-def content_of(messages: Sequence[ModelMessage]) -> Content:
-    """Return the text and the inline files of a user message.
+def content_of(messages: Sequence[ModelMessage], slots: Iterator[Slot]) -> Content:
+    """Return the text and the inline files of a user message, with the names in its `slots`.
 
     Links are refused, because the host or the provider would fetch them with its own access.
     """
     content: Content = []
+    names = (slot.name for slot in slots if slot.is_file)
     parts = (part for message in messages for part in message.parts)
     for prompt in (part.content for part in parts if isinstance(part, UserPromptPart)):
         for item in [prompt] if isinstance(prompt, str) else prompt:
             if isinstance(item, BinaryContent):
-                content.append(BinaryContent(item.data, media_type=item.media_type))
+                name = next(names, None)
+                name = name[:NAME_CHARS_MAX] if isinstance(name, str) and name else None
+                content.append(
+                    BinaryContent(item.data, media_type=item.media_type, identifier=name)
+                )
             elif not isinstance(item, str | TextContent):
                 raise UsageError("an attachment must be sent inline, as base64, and not as a link")
             elif (text := item if isinstance(item, str) else item.content).strip():
@@ -104,6 +167,7 @@ class Protocol(ABC):
     id_fields: ClassVar[tuple[str, ...]]
     """The fields of events in which Pydantic AI puts random IDs."""
     stream: UIEventStream[Any, Any, Any, Any]
+    answer_id: str
 
     @abstractmethod
     def __init__(self, chat_id: str, answer_id: str, posted: ChatPost | None, version: int) -> None:
@@ -116,12 +180,26 @@ class Protocol(ABC):
 
     @staticmethod
     @abstractmethod
-    def dump(messages: Sequence[ModelMessage], prefix: str) -> list[Json]:
-        """Convert messages to the browser's format, with IDs that start with `prefix`."""
+    def slots(message: Json) -> Iterator[Slot]:
+        """Yield the places of a question's texts and files, in the order of `content_of`."""
 
+    @staticmethod
     @abstractmethod
-    def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> list[Any] | None:
-        """Return the events that replace the browser's messages, if the protocol has such."""
+    def dump(messages: Sequence[ModelMessage]) -> list[Json]:
+        """Convert a question that no page has asked to the browser's format."""
+
+    @staticmethod
+    @abstractmethod
+    def messages(frames: Sequence[str]) -> list[Json]:
+        """Return the messages that the protocol's client builds from the frames of an answer."""
+
+    def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> str:
+        """Return the frame that replaces the browser's messages, if there is no `reset_step`."""
+        raise NotImplementedError
+
+    def metadata(self, value: Json) -> list[Any]:
+        """Return the events that give the answer's message its metadata."""
+        return []
 
     @abstractmethod
     def reset_step(self) -> list[Any] | None:
@@ -139,12 +217,11 @@ class Protocol(ABC):
     def set_finish_reason(self, event: Any, reason: str) -> None:
         """Record why the model stopped, if `event` is the protocol's final event."""
 
-    @abstractmethod
-    def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
-        """Return the events for a decided call that waits for the decisions on other calls.
-
-        `ok` is None if the decision has not been read yet.
-        """
+    def decided(
+        self, approval_id: str, call_id: str, ok: bool | None, reason: str = ""
+    ) -> list[Any]:
+        """Return the events for a decision. If `ok` is None, they only end the call's running."""
+        return []
 
     @abstractmethod
     def paused(self, asks: dict[str, Approval]) -> AsyncIterator[Any]:
@@ -155,9 +232,11 @@ class Protocol(ABC):
         """Yield the last events of an answer that was cancelled."""
 
 
-def numbered(messages: Sequence[Any], prefix: str) -> list[Json]:
-    """Convert a protocol's messages to JSON, with IDs that are the same in every process."""
-    return [
-        one.model_dump(mode="json", by_alias=True, exclude_none=True) | {"id": f"{prefix}{number}"}
-        for number, one in enumerate(messages)
-    ]
+def as_json(messages: Sequence[Any]) -> list[Json]:
+    """Convert a protocol's messages to JSON."""
+    return [one.model_dump(mode="json", by_alias=True, exclude_none=True) for one in messages]
+
+
+def events_in(frames: Sequence[str]) -> Iterator[Json]:
+    """Yield the event of each frame."""
+    return (json.loads(frame.removeprefix("data: ")) for frame in frames)

@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
-from functools import partial
-from typing import Any, Final, NamedTuple, Self
-from urllib.parse import quote, unquote
+from typing import Any, Final
 
 from quorate.core.errors import Cancelled, QuorateError, UsageError
 from quorate.hosts.agents.runs.run import Run
@@ -16,33 +14,12 @@ from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import public_text
 from quorate.hosts.ai.question_ids import digest
 from quorate.hosts.ai.values import Approval
+from quorate.hosts.ai.web.protocol import SseId
 from quorate.hosts.ai.web.writer import Writer
 
 KEEPALIVE_S: Final = 15.0
 APPROVAL_POLL_S: Final = 0.2
-MARK_CHARS_MAX: Final = 1000
 END: Final = "end"
-
-
-class SseId(NamedTuple):
-    """A place in an answer, which the browser gets as an event ID or an approval ID."""
-
-    run: str
-    start: int = 0
-    """The number of the answer's events that earlier responses covered."""
-    detail: str = "0"
-    """In an event ID, the number of frames sent, or `END`. In an approval ID, the call's hash."""
-
-    def __str__(self) -> str:
-        return f"{self.start}:{self.detail}:{quote(self.run, safe='')}"
-
-    @classmethod
-    def parse(cls, text: str) -> Self:
-        match text.split(":") if len(text) <= MARK_CHARS_MAX else None:
-            case [start, detail, run] if start.isdecimal() and len(start + detail) < 50 and run:
-                return cls(unquote(run), int(start), detail)
-            case _:
-                raise UsageError(f"{text!r:.80} is not an ID that this server sent")
 
 
 def hash_of(ask: Approval) -> str:
@@ -66,16 +43,17 @@ class AnswerResponse:
     _count: int = 0
 
     async def frames(self) -> AsyncGenerator[str]:
-        stream = events.events_of(self.run)
-        reading: asyncio.Future[events.ChatEvent] | None = None
+        stream = events.StoredEvents(self.run, 0)
+        reading: asyncio.Future[Any] | None = None
         try:
             yield self._numbered(await self.writer.start())
             for _ in range(self.start):
-                event = await anext(stream)
+                event: Any = await anext(stream)
                 if isinstance(event, events.End):
                     raise UsageError("the ID lies beyond the end of the answer")
                 await self.writer.write(event)
-            self.writer.asked.clear()  # the browser has had these requests
+            for call in self.writer.renderer.calls.values():
+                call.was_asked = call.request is not None
             if self.resync and not self.skip:
                 yield "".join(await self.writer.snapshot())
             while True:
@@ -84,8 +62,7 @@ class AnswerResponse:
                 if not (await asyncio.wait([reading], timeout=wait_s))[0]:
                     asks = await self._waiting(stream.cursor)
                     if asks and not reading.done():
-                        id_of = partial(self._decided_id, stream.cursor)
-                        yield self._last(await self.writer.pause(asks, id_of))
+                        yield self._last(await self.writer.pause(asks))
                         return
                     yield ": keepalive\n\n"
                     continue
@@ -95,7 +72,7 @@ class AnswerResponse:
                     return
                 yield self._numbered(await self.writer.write(event))
         except QuorateError as error:  # no event ID, so the browser can resume
-            yield "".join(await self.writer.fail(public_text(error)))
+            yield "".join(await self.writer.fail(public_text(error), has_ended=False))
         finally:
             if reading is not None:
                 reading.cancel()
@@ -108,13 +85,9 @@ class AnswerResponse:
         )
         for ask in asks:
             request = shown.get(ask.call_id)
-            if request is None or not (request.truncated or request.args == ask.args):
+            if request is None or not (request["truncated"] or request["args"] == ask.args):
                 return {}
         return {str(SseId(self.run.id, cursor, hash_of(ask))): ask for ask in asks}
-
-    def _decided_id(self, cursor: int, call_id: str) -> str:
-        """Return an approval ID that matches no waiting call."""
-        return str(SseId(self.run.id, cursor, digest(call_id)))
 
     async def _ending(self, end: events.End) -> list[str]:
         if end.reply is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import Any, Literal, cast
+from typing import Any, Final, Literal, cast
 
 from pydantic_ai.messages import ModelMessage
 from pydantic_ai.ui.vercel_ai import VercelAIAdapter, VercelAIEventStream
@@ -17,12 +17,26 @@ from quorate.hosts.ai.web.protocol import (
     Decision,
     Json,
     Protocol,
+    Slot,
+    as_json,
     check_count,
     content_of,
+    events_in,
     field_of,
     newest_question,
-    numbered,
+    text_slots,
 )
+
+TOOL_STATES: Final = {
+    "tool-input-available": "input-available",
+    "tool-approval-request": "approval-requested",
+    "tool-approval-response": "approval-responded",
+    "tool-output-available": "output-available",
+    "tool-output-error": "output-error",
+    "tool-output-denied": "output-denied",
+}
+"""The state in which each chunk leaves a tool's part."""
+TOOL_FIELDS: Final = ("input", "output", "errorText", "providerExecuted")
 
 
 class ResetStepChunk(chunks.BaseChunk):
@@ -37,6 +51,7 @@ class ApprovalResponseChunk(chunks.BaseChunk):
     type: Literal["tool-approval-response"] = "tool-approval-response"
     approval_id: str
     approved: bool
+    reason: str | None = None
 
 
 class Vercel(Protocol):
@@ -45,6 +60,7 @@ class Vercel(Protocol):
 
     def __init__(self, chat_id: str, answer_id: str, posted: ChatPost | None, version: int) -> None:
         self._version = version
+        self.answer_id = answer_id
         self.stream = VercelAIEventStream[Any, Any](
             sdk_version=cast(Any, version), server_message_id=answer_id
         )
@@ -62,20 +78,66 @@ class Vercel(Protocol):
         target = str(body.get("messageId") or "")
         submit = "edit" if target == id_ else "ask"
         return ChatPost(
-            id_,
-            content_of(VercelAIAdapter.load_messages([question])),
+            messages[index],
+            content_of(VercelAIAdapter.load_messages([question]), Vercel.slots(messages[index])),
             is_last=index == len(messages) - 1,
             decisions=[one for message in messages[index + 1 :] for one in _decisions(message)],
             action="regenerate" if trigger == "regenerate-message" else submit,
             answer_id="" if target == id_ else target,
+            names_target=bool(target),
+            last_seen_id=str(body.get("lastSeenId") or ""),
         )
 
     @staticmethod
-    def dump(messages: Sequence[ModelMessage], prefix: str) -> list[Json]:
-        return numbered(VercelAIAdapter.dump_messages(messages, sdk_version=6), prefix)
+    def slots(message: Json) -> Iterator[Slot]:
+        for part in message.get("parts", ()):
+            if part["type"] == "file":
+                yield Slot(part, "url", is_file=True, name=part.get("filename"))
+            elif part["type"] == "text":
+                yield from text_slots(part, "text")
 
-    def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> None:
-        return None
+    @staticmethod
+    def dump(messages: Sequence[ModelMessage]) -> list[Json]:
+        dumped = as_json(VercelAIAdapter.dump_messages(messages, sdk_version=6))
+        for part in dumped[-1]["parts"]:
+            if name := part.get("providerMetadata", {}).get("pydantic_ai", {}).get("identifier"):
+                part["filename"] = name
+        return dumped
+
+    @staticmethod
+    def messages(frames: Sequence[str]) -> list[Json]:
+        parts: list[Json] = []
+        message: Json = {"role": "assistant", "parts": parts}
+        known: dict[tuple[str, str], Json] = {}  # the parts that later chunks change
+        for chunk in events_in(frames):
+            kind = chunk["type"]
+            family, _, stage = kind.partition("-")
+            if kind == "start":
+                message["id"] = chunk["messageId"]
+            elif kind == "message-metadata":
+                message["metadata"] = chunk["messageMetadata"]
+            elif kind == "start-step":
+                parts.append({"type": "step-start"})
+                known = {key: part for key, part in known.items() if key[0] != "tool"}
+            elif family in ("text", "reasoning"):
+                if stage == "start":
+                    parts.append({"type": family, "text": "", "state": "done"})
+                    parts[-1].update({"id": chunk["id"]} if family == "reasoning" else {})
+                    known[family, chunk["id"]] = parts[-1]
+                part = known[family, chunk["id"]]
+                part["text"] += chunk.get("delta", "")
+                part.update({key: chunk[key] for key in ("providerMetadata",) if key in chunk})
+            elif family == "tool":
+                _apply_to_tool(chunk, parts, known)
+            elif family == "data" and (kind, chunk.get("id")) in known:
+                known[kind, chunk["id"]]["data"] = chunk["data"]
+            elif family in ("data", "source", "file") and not chunk.get("transient"):
+                parts.append(chunk)
+                known.update({(kind, chunk["id"]): chunk} if "id" in chunk else {})
+        return [message]
+
+    def metadata(self, value: Json) -> list[Any]:
+        return [chunks.MessageMetadataChunk(message_metadata=value)]
 
     def reset_step(self) -> list[Any]:
         if self._version >= 7:
@@ -94,12 +156,15 @@ class Vercel(Protocol):
         if isinstance(event, chunks.FinishChunk):
             event.finish_reason = cast(Any, reason.replace("_", "-"))
 
-    def decided(self, approval_id: str, call_id: str, ok: bool | None) -> list[Any]:
+    def decided(
+        self, approval_id: str, call_id: str, ok: bool | None, reason: str = ""
+    ) -> list[Any]:
         # The SDK sends no decision while a call of the step seems to be running.
         request = chunks.ToolApprovalRequestChunk(approval_id=approval_id, tool_call_id=call_id)
-        if ok is None or self._version < 7:
+        if ok is None:
             return [request]
-        return [request, ApprovalResponseChunk(approval_id=approval_id, approved=ok)]
+        reply = ApprovalResponseChunk(approval_id=approval_id, approved=ok, reason=reason or None)
+        return [request, reply] if self._version >= 7 else []
 
     async def paused(self, asks: dict[str, Approval]) -> AsyncIterator[Any]:
         for id_, ask in asks.items():
@@ -110,6 +175,25 @@ class Vercel(Protocol):
     async def stopped(self) -> AsyncIterator[Any]:
         yield chunks.AbortChunk(reason="The answer was stopped.")
         yield chunks.DoneChunk()
+
+
+def _apply_to_tool(chunk: Json, parts: list[Json], known: dict[tuple[str, str], Json]) -> None:
+    kind = chunk["type"]
+    key = ("tool", chunk.get("toolCallId") or chunk["approvalId"])
+    if key not in known:
+        parts.append({"type": f"tool-{chunk['toolName']}", "toolCallId": key[1]})
+        known[key] = parts[-1]
+    part = known[key]
+    if kind == "tool-approval-request":
+        known["tool", chunk["approvalId"]] = part
+    elif kind == "tool-approval-response":
+        decision = {name: chunk[name] for name in ("approved", "reason") if name in chunk}
+        part["approval"] = {"id": key[1], **decision}
+    elif kind == "tool-input-available":
+        for name in TOOL_FIELDS:
+            part.pop(name, None)
+    part["state"] = TOOL_STATES.get(kind, "input-streaming")
+    part.update({name: chunk[name] for name in TOOL_FIELDS if name in chunk})
 
 
 def _question_parts(parts: list[Any]) -> Iterator[TextUIPart | FileUIPart]:

@@ -1,0 +1,266 @@
+"""Turns the events of an answer into the frames of a browser protocol, through its adapter.
+
+Both the live stream and the stored conversation use it. Invariant: the same events always give the
+same frames, with the same IDs, and joining the deltas of a block changes only the frames of those.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final, cast
+
+from pydantic import TypeAdapter
+from pydantic_ai import messages as native
+from pydantic_core import from_json, to_json
+
+from quorate.hosts.ai.public_errors import public_result
+from quorate.hosts.ai.question_ids import digest
+from quorate.hosts.ai.stored_events import Stored
+from quorate.hosts.ai.web.protocol import Protocol, SseId
+
+NO_RESULT: Final = "The answer ended before this call returned."
+_TEXT_PART: Final = TypeAdapter(native.TextPart)
+
+
+@dataclass
+class OpenCall:
+    """A tool call that has no result yet."""
+
+    tool: str
+    streamed: list[str] | None
+    """The deltas of its arguments, until it is complete."""
+    is_native: bool = False
+    progress: str | None = None
+    """Its text so far, while the browser shows it as running."""
+    request: Stored | None = None
+    """The event of its approval request, until the browser has been told of the decision."""
+    is_decided: bool = False
+    was_asked: bool = False
+    """Whether an earlier response has sent its approval request."""
+
+
+class Renderer:
+    """Renders one answer.
+
+    Attributes:
+        frames: The server-sent events so far.
+        step_start: The index of the first frame within the current step.
+        has_corrected: Whether a call's arguments were sent again, because they have changed.
+    """
+
+    def __init__(self, protocol: Protocol, run: str) -> None:
+        self.protocol = protocol
+        self.frames: list[str] = []
+        self.steps = 0
+        self.step_start = 0
+        self.has_corrected = False
+        self.calls: dict[str, OpenCall] = {}
+        self._stream = protocol.stream
+        self._run = run
+        self._ids: dict[str, str] = {}
+        self._decisions = 0
+        self._request = ""
+        self._last_kind = ""
+        """The kind of the last event in this step that has changed the message."""
+        self._block: Stored | None = None
+        """The open text, reasoning or structured output."""
+
+    async def start(self, events: Iterable[Stored] = ()) -> None:
+        """Begin the answer, and render these events."""
+        await self.send(self._stream.before_stream())
+        for event in events:
+            await self.render(event)
+
+    async def start_step(self) -> None:
+        """Begin a step, unless the current one is still empty."""
+        if self._last_kind or not self.steps:
+            await self.close()
+            await self.send(self._stream.before_response())
+            self.steps += 1
+            self.step_start = len(self.frames)
+            self._last_kind = ""
+
+    async def render(self, event: Stored) -> None:
+        """Render an event in the form that `PageBudget.shown` returns."""
+        kind, call_id = event["kind"], event.get("call_id", "")
+        request = event.get("part", "").partition(".")[0] or self._request
+        is_next_call = kind == "tool_call" and not self.calls and self._last_kind == "tool_result"
+        if request != self._request or is_next_call or kind == "ending" or not self.steps:
+            await self.start_step()
+        self._request = request
+        if kind != "tool_progress":
+            self._last_kind = kind
+        if kind in ("text", "thinking", "partial_output"):
+            await self._delta(event)
+            return
+        if kind == "citations" and self._block is not None:
+            self._block["details"] = event.get("details", {})
+            return
+        await self.end_block()
+        call = self.calls.get(call_id)
+        match kind:
+            case "args" if event["delta"]:
+                await self._args(event, call)
+            case "tool_call" if call is None or call.streamed is not None:
+                await self._call(event, call)
+            case "tool_progress" if call:
+                call.progress = event["text"]
+                self.add(self.protocol.progress(call_id, event["text"], live=True))
+            case "tool_result" if call:
+                await self._result(event, call)
+            case "approval_request":
+                call = call or await self._call(event, None)  # a hidden tool
+                call.progress = None
+                call.request = event
+            case "approval_decision" if call:
+                await self._decision(event, call)
+            case "file" if "url" in event:
+                file = native.FilePart(native.BinaryContent.from_data_uri(event["url"]))
+                await self.send(self._stream.handle_file(file))
+            case "file" | "ending":
+                await self._delta({"kind": "text", "part": "", "text": event["description"]})
+                await self.end_block()
+            case "output" if "output" in event:
+                self.add(self.protocol.output(event["output"]))
+            case "metadata" if "metadata" in event:
+                self.add(*self.protocol.metadata(event["metadata"]))
+            case _:
+                pass
+
+    async def close(self) -> None:
+        """End the open block, and fail the calls that will get no result."""
+        await self.end_block()
+        for call_id, call in list(self.calls.items()):
+            await self._result(
+                {"call_id": call_id, "content": NO_RESULT, "outcome": "failed"}, call
+            )
+
+    # --- text, reasoning and structured output ----------------------------------------------------
+
+    async def _delta(self, event: Stored) -> None:
+        kind, block = event["kind"], self._block
+        text = event["delta" if kind == "partial_output" else "text"]
+        is_first = block is None or (block["kind"], block["part"]) != (kind, event["part"])
+        if block is None or is_first:
+            # Providers split a text at each citation, and a page needs it whole to format it.
+            follows_text = block is not None and block["kind"] == kind == "text"
+            await self.end_block(followed_by_text=follows_text)
+            block = self._block = {"kind": kind, "part": event["part"], "texts": [], "details": {}}
+            if kind == "text":
+                await self.send(self._stream.handle_text_start(native.TextPart(text), follows_text))
+            elif kind == "thinking":
+                await self.send(self._stream.handle_thinking_start(native.ThinkingPart(text)))
+        elif kind == "text":
+            await self.send(self._stream.handle_text_delta(native.TextPartDelta(text)))
+        elif kind == "thinking":
+            delta = native.ThinkingPartDelta(content_delta=text)
+            await self.send(self._stream.handle_thinking_delta(delta))
+        block["texts"].append(text)
+        if kind == "partial_output" and (output := _parsed(block["texts"])) is not None:
+            self.add(self.protocol.output(output))
+
+    async def end_block(self, *, followed_by_text: bool = False) -> None:
+        """End the open text, reasoning or structured output."""
+        block, self._block = self._block, None
+        if block is None:
+            return
+        text = "".join(block["texts"])
+        if block["kind"] == "text":
+            part = _TEXT_PART.validate_python({"content": text, **block["details"]})
+            await self.send(self._stream.handle_text_end(part, followed_by_text))
+        elif block["kind"] == "thinking":
+            await self.send(self._stream.handle_thinking_end(native.ThinkingPart(text)))
+        elif _parsed(block["texts"]) is None:  # whatever its first deltas have shown
+            self.add(self.protocol.output({}))
+
+    # --- tool calls -------------------------------------------------------------------------------
+
+    async def _args(self, event: Stored, call: OpenCall | None) -> None:
+        call_id, delta = event["call_id"], event["delta"]
+        if call is None:
+            self.calls[call_id] = OpenCall(event["tool"], [delta])
+            part = native.ToolCallPart(event["tool"], delta, call_id)
+            await self.send(self._stream.handle_tool_call_start(part))
+        elif call.streamed is not None:
+            call.streamed.append(delta)
+            more = native.ToolCallPartDelta(args_delta=delta, tool_call_id=call_id)
+            await self.send(self._stream.handle_tool_call_delta(more))
+
+    async def _call(self, event: Stored, call: OpenCall | None) -> OpenCall:
+        """Render a complete call. `call` is what the browser has of it already."""
+        call_id = event["call_id"]
+        part = native.ToolCallPart(event["tool"], to_json(event["args"]).decode(), call_id)
+        streamed = call and call.streamed
+        if streamed:
+            await self.send(self._stream.handle_tool_call_end(part))
+        complete = self.calls.setdefault(call_id, OpenCall(event["tool"], None))
+        complete.streamed = None
+        complete.is_native = event.get("native", False)
+        complete.progress = None if complete.request else ""
+        if not streamed or _parsed(streamed, is_partial=False) != event["args"]:
+            self.has_corrected |= call is not None
+            await self.send(self._stream.handle_tool_call_start(part))
+            await self.send(self._stream.handle_tool_call_end(part))
+        validated = native.FunctionToolCallEvent(part, args_valid=True)
+        await self.send(self._stream.handle_function_tool_call(validated))
+        return complete
+
+    async def _decision(self, event: Stored, call: OpenCall) -> None:
+        if event["ok"] and event["args"] is not None:
+            await self._call(event | {"tool": call.tool}, call)
+        self._decisions += 1
+        id_ = self.decided_id(event["call_id"])
+        told = self.protocol.decided(id_, event["call_id"], event["ok"], event["reason"])
+        self.add(*told)
+        call.request = None if told else call.request
+        call.is_decided = True
+
+    def decided_id(self, call_id: str) -> str:
+        """Return an approval ID that matches no waiting call."""
+        return str(SseId(self._run, 0, digest(call_id, self._decisions)))
+
+    async def _result(self, event: Stored, call: OpenCall) -> None:
+        call_id, content = event["call_id"], public_result(event["content"])
+        outcome = event["outcome"] if event["outcome"] in ("success", "denied") else "failed"
+        if call.streamed is not None:
+            args = _parsed(call.streamed)
+            args = cast(Stored, args) if isinstance(args, dict) else {}
+            await self._call({"call_id": call_id, "tool": call.tool, "args": args}, call)
+        if outcome == "denied" and not call.is_decided:
+            await self._decision(event | {"ok": False, "reason": str(content)}, call)
+        metadata = event.get("metadata")
+        part = native.ToolReturnPart(
+            call.tool, content, call_id, outcome=cast(Any, outcome), metadata=metadata
+        )
+        returned = self._stream.handle_function_tool_result(native.FunctionToolResultEvent(part))
+        await self.send(returned, own_ids=str(metadata))
+        del self.calls[call_id]
+
+    # --- frames -----------------------------------------------------------------------------------
+
+    async def send(self, events: AsyncIterator[Any], own_ids: str = "") -> None:
+        """Add the events that the adapter yields."""
+        async for event in events:
+            self.add(event, own_ids=own_ids)
+
+    def add(self, *events: Any, own_ids: str = "") -> None:
+        """Add events, with stable IDs in place of those that do not occur in `own_ids`."""
+        for event in events:
+            for name in self.protocol.id_fields:
+                if (random_id := getattr(event, name, None)) and random_id not in own_ids:
+                    stable = f"{self.protocol.answer_id}-{len(self._ids)}"
+                    setattr(event, name, self._ids.setdefault(random_id, stable))
+            call = self.calls.get(getattr(event, "tool_call_id", ""))
+            if call and call.is_native and hasattr(event, "provider_executed"):
+                event.provider_executed = True
+            self.frames.append(self._stream.encode_event(event))
+
+
+def _parsed(texts: list[str], *, is_partial: bool = True) -> Any:
+    """Return the JSON value of the joined texts, or None if it cannot be parsed."""
+    with suppress(ValueError):
+        partial = "trailing-strings" if is_partial else False
+        return from_json("".join(texts), allow_partial=partial, allow_inf_nan=False)
+    return None
