@@ -5,7 +5,8 @@
     python examples/chat/run.py --model anthropic:claude-sonnet-5-5
 
 Open one of the printed addresses, ask a question, and run the `kill -9` command shown in the
-browser. A killed process is restarted. Conversations are stored in `data/`.
+browser. A killed process is restarted. A second tab follows the chat, at any of the addresses.
+Conversations are stored in `data/`. The example needs the extras `ai` and `examples`.
 """
 
 from __future__ import annotations

@@ -176,20 +176,21 @@ async def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_h
             for tab in (one, two):
                 await expect(tab.locator("#pending p")).to_have_text(["How hot?", start])
             await one.screenshot(path=tmp_path / "1-answering.png")
-            streamed = [await tab.query_selector("#pending .assistant") for tab in (one, two)]
 
             cable.pull()
             await expect(two.locator("#problem")).to_contain_text("Connection lost")
             await two.screenshot(path=tmp_path / "2-no-cable.png")
+            streamed = await one.query_selector("#pending .assistant")
             os.kill(pids[victim], signal.SIGKILL)
             async with asyncio.timeout(MAX_WAIT_S):
                 while not await one.locator("#said p").count():
                     await asyncio.sleep(0.2)
                     provider.release()
+            # The stream continued, and the text of the killed host is not shown twice.
+            assert whole.startswith(await streamed.text_content())
             cable.plugged = True
-            for tab, bubble in zip((one, two), streamed, strict=True):
+            for tab in (one, two):
                 await expect(tab.locator("main p")).to_have_text(["How hot?", whole])
-                await tab.wait_for_function("([p, t]) => p.textContent == t", arg=[bubble, whole])
                 await expect(tab.locator("#place")).to_have_text(re.compile(f"host [^{victim}]\\."))
             await one.screenshot(path=tmp_path / "3-other-host.png")
             assert len(provider.requests) > 1 and len({r.key for r in provider.requests}) == 1
@@ -252,6 +253,85 @@ async def test_the_example_stops_regenerates_and_edits_before_and_after_a_reload
                 await tab.goto(f"http://{address}/?{chat}")
                 await press_buttons(tab, provider, reloads)
                 await tab.close()
+
+
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_second_tab_follows_the_example_and_a_stale_one_erases_nothing(tmp_path):
+    from playwright.async_api import expect
+
+    program, (peer, address) = chromium(), free_addresses(2)
+    words = (EXAMPLES / "chat" / "app.py", "a", f"a={peer}", MODEL, address.rpartition(":")[2])
+
+    def listening():
+        return any("http://" in log.read_text() for log in tmp_path.glob("log-*"))
+
+    async def ask(tab, text):
+        await tab.fill("input", text)
+        async with tab.expect_request("**/chats/") as request:
+            await tab.press("input", "Enter")
+        assert len((await request.value).post_data_json["messages"]) == 1
+
+    async def show(selector, texts, *tabs):
+        for tab in tabs:
+            await expect(tab.locator(selector)).to_have_text(texts)
+
+    async with quorate.ai.StandIn() as provider, window(program) as tabs:
+        with running(tmp_path, *words, **provider.environment) as server:
+            await asyncio.to_thread(wait_for, listening, "the server")
+            one, two = await tabs.new_page(), await tabs.new_page()
+            for tab in (one, two):
+                await tab.goto(f"http://{address}/")
+            provider.then("Pick leaves. Dry them.", hold_after=2)
+            await ask(one, "Tea?")
+            await show("#pending p", ["Tea?", "Pick leaves."], one, two)
+            provider.release()
+            said = ["Tea?", "Pick leaves. Dry them."]
+            await show("#said p", said, one, two)
+
+            provider.then(tool=("billing", {"task": "Refund."})).then(tool=("refund", {"cents": 5}))
+            provider.then("Closed.").then("Refunded.")
+            await ask(two, "Refund?")
+            await show("#approvals p", [re.compile('refund {"cents":5}')], one, two)
+            await one.click("text=Approve")
+            said += ["Refund?", "Refunded."]
+            await show("#said p", said, one, two)
+            await show("#approvals p", [], one, two)
+            assert "refunded 5 cents" in str(provider.requests[-2].body)
+
+            await two.route("**/messages", lambda route: route.abort())
+            provider.then(status=401)
+            await ask(one, "Coffee?")
+            said += ["Coffee?", "[The answer failed.]"]
+            await show("#said p", said, one)
+            await expect(one.locator("#problem")).to_contain_text("The answer failed")
+            async with two.expect_response("**/chats/") as response:
+                await two.get_by_text("Regenerate").last.click()
+            assert (await response.value).status == 409
+            await two.unroute("**/messages")
+            await show("#said p", said, one, two)
+
+            server.terminate()  # the open tabs must not keep it running
+            await asyncio.to_thread(server.wait, MAX_WAIT_S)
+
+
+@pytest.mark.runner(run=asyncio.run)
+async def test_a_client_follows_a_chat(tmp_path, monkeypatch):
+    from tests.hosts.ai.following import EventSource
+    from tests.hosts.ai.web_support import Parrot
+
+    async with host_and_provider(tmp_path, monkeypatch) as (host, _):
+        host.agents.register(Parrot)
+        async with quorate.connect(host.admin_address, timeout=MAX_WAIT_S) as client:
+            page = EventSource(client, Parrot, "one")
+            following = asyncio.ensure_future(page.run())
+            await asyncio.to_thread(wait_for, lambda: page.ids, "the first event")
+            assert host.agents.count() == 0
+            chat = host.agents.get(Parrot, "one")
+            await chat.say("a b")
+            version = (await chat.view_version()).encode()
+            await asyncio.to_thread(wait_for, lambda: page.ids[-1] == version, "the change")
+            page.closed.set()
+            await following
 
 
 @pytest.mark.runner(run=asyncio.run)

@@ -15,7 +15,9 @@ class Page {
   fetch = (url, { method = "GET", headers, body } = {}) =>
     new Promise((resolve) => {
       this.respond = resolve;
-      this.reply({ request: { method, url, headers: Object.fromEntries(new Headers(headers)), body } });
+      this.reply({
+        request: { method, url, headers: Object.fromEntries(new Headers(headers)), body },
+      });
     });
 
   history = async () => (await this.fetch(`/${this.id}/messages`)).json();
@@ -29,13 +31,15 @@ class Page {
   }
 }
 
-class ChatState { // as in @ai-sdk/react
+class ChatState {
+  // as in @ai-sdk/react
   status = "ready";
   messages = [];
   snapshot = (value) => structuredClone(value);
   pushMessage = (message) => (this.messages = [...this.messages, this.snapshot(message)]);
   popMessage = () => (this.messages = this.messages.slice(0, -1));
-  replaceMessage = (index, message) => (this.messages = this.messages.with(index, this.snapshot(message)));
+  replaceMessage = (index, message) =>
+    (this.messages = this.messages.with(index, this.snapshot(message)));
 }
 
 class VercelPage extends Page {
@@ -50,7 +54,10 @@ class VercelPage extends Page {
       prepareSendMessagesRequest: ({ id, messages, trigger, messageId, body }) => ({
         headers: { "Idempotency-Key": this.nextId() },
         body: {
-          ...body, id, trigger, messageId,
+          ...body,
+          id,
+          trigger,
+          messageId,
           messages: messages.slice(messages.findLastIndex(({ role }) => role === "user")),
         },
       }),
@@ -58,23 +65,43 @@ class VercelPage extends Page {
     generateId: () => this.nextId(),
   });
 
-  get messages() { return this.chat.messages; }
-  get error() { return this.chat.error?.message; }
-  get isBusy() { return ["submitted", "streaming"].includes(this.chat.status); }
+  get messages() {
+    return this.chat.messages;
+  }
+  get error() {
+    return this.chat.error?.message;
+  }
+  get isBusy() {
+    return ["submitted", "streaming"].includes(this.chat.status);
+  }
   get approvals() {
     const parts = this.messages.at(-1)?.parts ?? [];
-    return parts.filter(({ state }) => state === "approval-requested").map(({ approval }) => approval.id);
+    return parts
+      .filter(({ state }) => state === "approval-requested")
+      .map(({ approval }) => approval.id);
   }
-  get options() { return { body: { lastSeenId: this.messages.at(-1)?.id } }; }
+  get options() {
+    return { body: { lastSeenId: this.messages.at(-1)?.id } };
+  }
 
-  show(messages) { this.chat.messages = messages; }
-  resume() { return this.chat.resumeStream(); }
+  show(messages) {
+    this.chat.messages = messages;
+  }
+  resume() {
+    return this.chat.resumeStream();
+  }
 
   ask({ text, files, metadata, replaces }) {
-    const parts = files.map(({ name, type, data }) => (
-      { type: "file", filename: name, mediaType: type, url: `data:${type};base64,${data}` }
-    ));
-    return this.chat.sendMessage({ text, files: parts, metadata, messageId: replaces }, this.options);
+    const parts = files.map(({ name, type, data }) => ({
+      type: "file",
+      filename: name,
+      mediaType: type,
+      url: `data:${type};base64,${data}`,
+    }));
+    return this.chat.sendMessage(
+      { text, files: parts, metadata, messageId: replaces },
+      this.options,
+    );
   }
 
   regenerate({ question }) {
@@ -92,17 +119,27 @@ class AgUiPage extends Page {
   agent = new HttpAgent({ url: "/", threadId: this.id, fetch: this.fetch });
   isBusy = false;
 
-  get messages() { return this.agent.messages; }
-  get approvals() { return this.agent.pendingInterrupts.map(({ id }) => id); }
+  get messages() {
+    return this.agent.messages;
+  }
+  get approvals() {
+    return this.agent.pendingInterrupts.map(({ id }) => id);
+  }
 
   show(messages) {
-    this.agent = new HttpAgent({ url: "/", threadId: this.id, fetch: this.fetch, initialMessages: messages });
+    this.agent = new HttpAgent({
+      url: "/",
+      threadId: this.id,
+      fetch: this.fetch,
+      initialMessages: messages,
+    });
   }
 
   async resume(parameters) {
     this.error = undefined;
     const onRunErrorEvent = ({ event }) => void (this.error = event.message);
-    await this.agent.runAgent({ runId: this.nextId(), ...parameters }, { onRunErrorEvent })
+    await this.agent
+      .runAgent({ runId: this.nextId(), ...parameters }, { onRunErrorEvent })
       .catch((error) => (this.error ??= error.message));
   }
 
@@ -126,10 +163,16 @@ class AgUiPage extends Page {
     return this.resume();
   }
 
-  regenerate({ question }) { return this.replace(this.messages.find(({ id }) => id === question)); }
+  regenerate({ question }) {
+    return this.replace(this.messages.find(({ id }) => id === question));
+  }
 
   decide({ decisions }) {
-    const resume = decisions.map(({ id, ...payload }) => ({ interruptId: id, status: "resolved", payload }));
+    const resume = decisions.map(({ id, ...payload }) => ({
+      interruptId: id,
+      status: "resolved",
+      payload,
+    }));
     return this.resume({ resume });
   }
 }
@@ -137,7 +180,8 @@ class AgUiPage extends Page {
 async function act(page, action, args) {
   let crash;
   await page[action](args).catch((error) => (crash = error.stack));
-  do await tick(); while (page.isBusy); // a decision is sent in the background
+  do await tick();
+  while (page.isBusy); // a decision is sent in the background
   page.reply({ messages: page.messages, approvals: page.approvals, error: crash ?? page.error });
 }
 
