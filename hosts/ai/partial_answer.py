@@ -3,7 +3,7 @@
 The draft is saved from inside the steps of the answer, and is not a step itself. It therefore needs
 no replay after a cancellation, and a replay or `run.retry()` finds the same steps as without it.
 
-Invariants: a tool starts only after a saved draft reports its outcome as unknown. Every call in a
+Invariants: a tool starts only after a saved draft reports that it has not returned. Every call in a
 draft has a result, as providers require.
 """
 
@@ -16,8 +16,9 @@ from typing import Any, Final, Literal, NamedTuple
 from pydantic_ai import ApprovalRequired, CallDeferred, ModelRetry, RunContext, ToolReturn
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering, WrapperCapability
 from pydantic_ai.capabilities import Instrumentation as Tracing
-from pydantic_ai.exceptions import ContentFilterError, ToolFailed
+from pydantic_ai.exceptions import ToolFailed
 from pydantic_ai.messages import (
+    BaseToolReturnPart,
     ModelMessage,
     ModelRequest,
     ModelResponse,
@@ -29,9 +30,17 @@ from pydantic_ai.messages import (
 )
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.hosts.ai.conversation import REJECTED, Event, exchange, messages_of
+from quorate.hosts.ai.conversation import (
+    NOT_STARTED,
+    REJECTED,
+    Event,
+    exchange,
+    messages_of,
+    started_results,
+)
 from quorate.hosts.ai.durable_backend import Durability, tool_result
-from quorate.hosts.ai.toolsets import custom_wrappers
+from quorate.hosts.ai.stream_errors import is_permanent
+from quorate.hosts.ai.toolsets import custom_wrappers, is_repeatable
 
 
 class _Result(NamedTuple):
@@ -39,11 +48,12 @@ class _Result(NamedTuple):
     outcome: Literal["success", "failed", "interrupted"] = "interrupted"
 
 
-NOT_RUN: Final = _Result("This tool was not run: the answer ended first.")
+NOT_RUN: Final = _Result(NOT_STARTED)
 UNKNOWN: Final = _Result(
     "The outcome of this call is unknown: the tool started, but the answer ended before it "
     "returned a result. It may have taken effect. Check before you call it again."
 )
+REPEATABLE: Final = _Result("The answer ended before this call returned. It is safe to repeat.")
 WITHHELD: Final = _Result(
     "This tool ran to its end, but the answer ended before its result was recorded."
 )
@@ -51,7 +61,6 @@ STOPPED: Final = "[The answer was stopped.]"
 FAILED: Final = "[The answer failed.]"
 REPLACED: Final = "[A replaced answer was interrupted during these tool calls.]"
 SPECIALIST_EFFECTS: Final = " Its tool calls may have taken effect."
-REJECTING_STATUSES: Final = (400, 413, 415, 422)
 Save = Callable[[Callable[[], Event]], Awaitable[BaseException | None]]
 """`Transcript.save_draft`, for this answer's run."""
 RunBody = Callable[[str, Callable[[], Awaitable[object]]], Awaitable[object]]
@@ -70,6 +79,8 @@ class Draft(AbstractCapability[Any]):
         self._messages: list[ModelMessage] = []
         self._results: dict[tuple[int, str], _Result] = {}
         """By the number of the model request and the ID of the call."""
+        self._unreturned: dict[tuple[int, str], _Result] = {}
+        """The result of each started call, should it never return."""
         self._request = 0
         self._edits_results = False
 
@@ -103,11 +114,8 @@ class Draft(AbstractCapability[Any]):
         parts = (part for message in messages for part in message.parts)
         rest = text[sum(len(part.content) for part in parts if isinstance(part, TextPart)) :]
         ending = ModelResponse([TextPart(f"{rest}\n\n{mark}" if rest else mark)])
-        status = getattr(error, "status_code", None)
-        if len(messages) == 1 and (
-            status in REJECTING_STATUSES or isinstance(error, ContentFilterError)
-        ):
-            ending.metadata = {REJECTED: True}
+        if is_permanent(error):
+            ending.metadata = {REJECTED: type(error).__name__}
         return {**self.event_of([*messages, ending]), "unfinished": True}
 
     async def before_model_request(
@@ -117,13 +125,14 @@ class Draft(AbstractCapability[Any]):
         return request_context
 
     async def wrap_tool_execute(
-        self, ctx: RunContext[Any], *, call: ToolCallPart, args: Any, handler: Any, **_: Any
+        self, ctx: RunContext[Any], *, call: ToolCallPart, args: Any, handler: Any, **more: Any
     ) -> Any:
         """Track the call in memory. Unlike `run_tool`, this also happens on replay."""
         self._follow(ctx)
         self._edits_results = _may_edit_results(ctx)
         key = (self._request, call.tool_call_id)
-        self._results[key] = UNKNOWN
+        self._unreturned[key] = REPEATABLE if is_repeatable(more["tool_def"]) else UNKNOWN
+        self._results[key] = self._unreturned[key]
         try:
             result = await handler(args)
         except (ApprovalRequired, CallDeferred):
@@ -156,7 +165,7 @@ class Draft(AbstractCapability[Any]):
         except (ModelRetry, ToolFailed) as error:
             result = _Result(error.message, "failed")
         except Exception:  # the answer raises it again when it reads the step's result
-            result = UNKNOWN
+            result = self._unreturned.get(key, UNKNOWN)
         hidden = self._edits_results and result.outcome != "interrupted"
         self._results[key] = WITHHELD if hidden else result
         # Not awaited: until the step is recorded, a crash repeats the tool.
@@ -176,17 +185,16 @@ class Draft(AbstractCapability[Any]):
         return {**self.event_of(messages), "unfinished": True}
 
 
-def started_calls(draft: Event) -> list[ToolReturnPart | NativeToolReturnPart]:
+def started_calls(draft: Event) -> list[BaseToolReturnPart[Any, Any]]:
     """Return the results of the calls that have started."""
-    parts = (part for message in messages_of(draft) for part in message.parts)
-    results = (part for part in parts if isinstance(part, ToolReturnPart | NativeToolReturnPart))
-    return [part for part in results if part.content != NOT_RUN.content]
+    return started_results(messages_of(draft))
 
 
 def has_unknown_outcome(draft: Event) -> bool:
-    """Return whether a tool of this draft has started and not returned."""
+    """Return whether a tool of this draft has started and not returned, and is not repeatable."""
     notes = (part.content for part in started_calls(draft) if part.outcome == "interrupted")
-    return any(note != WITHHELD.content for note in notes)  # a clipped note counts as unknown
+    # A clipped note counts as unknown.
+    return any(note not in (WITHHELD.content, REPEATABLE.content) for note in notes)
 
 
 def has_failed_specialist(event: Event) -> bool:
@@ -212,6 +220,8 @@ def only_calls(draft: Event) -> Event:
     for message in messages_of(draft):
         if parts := [part for part in message.parts if hasattr(part, "tool_call_id")]:
             messages.append(replace(message, parts=parts))
+        elif REJECTED in (message.metadata or ()):  # the model must still not get the results
+            messages.append(ModelResponse([TextPart(FAILED)], metadata=message.metadata))
     return exchange(messages)
 
 
