@@ -239,7 +239,7 @@ class ChatApp:
             messages = await history.render(exchanges, self._protocol, until=run.id)
             if posted is not None and all(exchange.run != run.id for exchange in exchanges):
                 messages.append(posted.message)
-            return messages, posted is not None and len(messages) == 1
+            return messages, len(messages) == 1
 
         new_protocol = partial(self._protocol, chat_id, digest(run.id), posted, self._version)
         writer = Writer(new_protocol, run.id, earlier)

@@ -213,7 +213,8 @@ class Renderer:
         self._decisions += 1
         id_ = self.decided_id(event["call_id"])
         told = self.protocol.decided(id_, event["call_id"], event["ok"], event["reason"])
-        self.add(*told)
+        if not call.was_asked:  # otherwise the browser shows its own decision
+            self.add(*told)
         call.request = None if told else call.request
         call.is_decided = True
 

@@ -51,10 +51,11 @@ class Vercel(Browser):
         last = [{"id": "a", "role": "assistant", "parts": parts}] if decide else []
         return {"id": self.id, "trigger": "submit-message", "messages": [*messages, *last]}
 
-    async def replace(self, question, action, request_id):
+    async def replace(self, question, action, request_id, last_seen=None):
         more = (
             {"messageId": question["id"]} if action == "edit" else {"trigger": "regenerate-message"}
         )
+        more["lastSeenId"] = last_seen
         return await self.post(self.body(question) | more, **{"Idempotency-Key": request_id})
 
     def text(self, frames):
@@ -92,8 +93,9 @@ class AgUi(Browser):
         last = [self.message("", "a", "assistant")] if decide else []
         return {"threadId": self.id, "runId": "r", "messages": [*messages, *last], "resume": resume}
 
-    async def replace(self, question, action, request_id):
-        more = {"runId": request_id, "forwardedProps": {"regenerate": True}}
+    async def replace(self, question, action, request_id, last_seen=None):
+        props = {"regenerate": True, "lastSeenId": last_seen}
+        more = {"runId": request_id, "forwardedProps": props}
         return await self.post(self.body(question) | more)
 
     def text(self, frames):

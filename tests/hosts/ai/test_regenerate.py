@@ -8,7 +8,7 @@ from pydantic_ai.messages import UserPromptPart
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from quorate.ai import Chat
-from quorate.hosts.ai.web import app
+from quorate.hosts.ai.web import answer_runs
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import Vercel
 from tests.hosts.ai.models import PAID, pay
@@ -139,7 +139,7 @@ def test_a_call_with_an_unknown_outcome_is_not_repeated(tool_s, raises, monkeypa
 @pytest.mark.parametrize("has_bug", [False, True])
 def test_an_answer_continues_straight_after_a_stop(has_bug, monkeypatch):
     if has_bug:
-        monkeypatch.setattr(app, "STOP_WAIT_S", 0)
+        monkeypatch.setattr(answer_runs, "STOP_WAIT_S", 0)
     assert ("Done." in regenerate_after_stop(0).text) != has_bug
 
 
@@ -153,7 +153,7 @@ def test_asking_again_is_noticed(monkeypatch):
     async def never(*_):
         return False
 
-    monkeypatch.setattr(app, "_continue_if_tools_ran", never)
+    monkeypatch.setattr(answer_runs, "_continue_if_tools_ran", never)
     with pytest.raises(AssertionError, match="paid twice"):
         regenerated("error")
 

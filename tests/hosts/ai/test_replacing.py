@@ -10,7 +10,8 @@ import quorate
 from quorate.ai import Chat
 from quorate.hosts.agents.runs.output import RunOutput
 from quorate.hosts.ai.partial_answer import REPLACED, STOPPED, UNKNOWN
-from quorate.hosts.ai.web import app
+from quorate.hosts.ai.question_ids import digest
+from quorate.hosts.ai.web import answer_runs
 from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
@@ -118,10 +119,11 @@ async def test_a_browser_replaces_once_for_each_action(kind, reload, monkeypatch
         id_ = {"never": "m1", "during": during}.get(reload, history[2]["id"])
         actions = [("regenerate", "a"), ("regenerate", "a"), ("edit", "b"), ("edit", "a")]
         for number, (action, text) in enumerate(actions, 4):
-            request = a.message(text, id_), action, str(number)
+            request = a.message(text, id_), action, str(number), history[-1]["id"]
             for frames in await asyncio.gather(a.replace(*request), c.replace(*request)):
                 assert a.text(frames) == f"A{number}."
             assert ASKED[-1] == ["first", "A1.", text]
+            history[-1] = (await a.history())[-1]
             if number == 4:
                 await cluster.kill("b")
         for number, (action, text) in enumerate(actions, 4):  # late repeats
@@ -156,12 +158,14 @@ async def test_without_a_key_only_an_answer_without_tools_is_regenerated_twice(t
         assert ASKED.count([text]) == answers
 
 
-async def test_ag_ui_edits_without_a_flag_and_reconnects_with_a_new_run_id():
+async def test_ag_ui_edits_by_its_history_and_reconnects_with_a_new_run_id():
     async with served(AgUi, Counter) as (_, chat, browser):
         a = browser()
+        await a.post(a.body(a.message("first", "m0")))
+        first = await a.history()
         for number, text in enumerate("aabb"):
-            await a.post(a.body(a.message(text)) | {"runId": str(number)})
-        assert await texts(chat) == ["b", "A2."]
+            await a.post(a.body(*first, a.message(text)) | {"runId": str(number)})
+        assert await texts(chat) == ["first", "A1.", "b", "A3."]
 
 
 async def test_a_rejected_question_stays_in_the_history_but_fails_no_later_one():
@@ -232,7 +236,7 @@ async def test_calls_that_race_with_a_replacement_lose_and_double_no_question():
 
 async def test_a_page_from_before_the_upgrade_replaces_its_answer():
     async with served(Vercel, Counter) as (cluster, chat, browser):
-        a, id_ = browser(), f"web-{app.digest('one', 'm1', ['a'])}-0"
+        a, id_ = browser(), f"web-{digest('one', 'm1', ['a'])}-0"
         await (await cluster.hosts["a"].runs.start(chat.say("a"), request_id=id_))
         await a.replace(a.message("a"), "regenerate", "")
         assert await texts(chat) == ["a", "A2."]
@@ -262,7 +266,7 @@ def test_injected_bug_an_edit_erases_an_interrupted_call(monkeypatch):
 
 
 def test_injected_bug_a_continuation_forgets_its_request(monkeypatch):
-    resume = app._continue_if_tools_ran
-    monkeypatch.setattr(app, "_continue_if_tools_ran", lambda chat, run, _: resume(chat, run, None))
+    resume = answer_runs._continue_if_tools_ran
+    monkeypatch.setattr(answer_runs, "_continue_if_tools_ran", lambda chat, run, _: resume(chat, run, None))
     with pytest.raises(AssertionError, match="2 == 1"):
         run_test(test_only_a_new_action_repeats_a_tool, kind=Vercel)

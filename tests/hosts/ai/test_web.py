@@ -12,7 +12,7 @@ from pydantic_ai.models.function import DeltaThinkingPart, DeltaToolCall, Functi
 
 import quorate
 from quorate.ai import Chat, ChatApp
-from quorate.hosts.ai.web import app
+from quorate.hosts.ai.web import app, history
 from quorate.hosts.ai.web.writer import Writer
 from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
@@ -56,7 +56,7 @@ async def test_only_the_newest_message_is_asked_and_only_once(kind):
         history = await a.history()
         assert [one["role"] for one in history] == ["user", "assistant"] * 2
         assert history == await c.history() and len(await chat.history()) == 4
-        assert (await a.http.post("/", json=a.body(history[0]))).status_code == 409
+        assert a.text(await a.post(a.body(history[0]))) == "re a b"  # it has the page's own ID
         other = browser("c", "other")
         assert a.text(await other.post(other.body(a.message("a b")))) == "re a b"
         assert len(ASKED) == 3
@@ -93,7 +93,7 @@ def test_a_stream_resumes_anywhere_and_takes_text_back(kind):
 
 def test_an_ignored_retraction_is_noticed(kind, monkeypatch):
     async def ignore(self, count):
-        pass
+        return []
 
     monkeypatch.setattr(Writer, "_retract", ignore)
     with pytest.raises(AssertionError, match="Attempt 1"):
@@ -149,7 +149,7 @@ async def test_a_snapshot_keeps_the_messages_that_the_request_left_out(kind):
         (ask,) = a.approvals(await a.post(a.body(question)))
         for _ in ("while the answer is open", "after it has ended"):
             frames = await a.post(a.body(question, decide=[(ask, YES)]))
-            (shown,) = (event["messages"] for _, event in frames if "messages" in event)
+            *_, shown = (event["messages"] for _, event in frames if "messages" in event)
             assert [one["role"] for one in shown] == ["user", "assistant"] * 2
             assert [one["content"] for one in shown[:3]] == [
                 "one",
@@ -172,7 +172,7 @@ async def test_a_call_that_never_ran_is_an_error_after_a_reload(kind):
         await pause(1)
         history = await a.history()
         if kind is Vercel:
-            failed = [one["state"] == "output-error" for one in history[1]["parts"]]
+            failed = [one["state"] == "output-error" for one in history[1]["parts"][1:3]]
         else:
             failed = ["error" in one for one in history if one["role"] == "tool"]
         assert failed == [False, True] and not PAID
@@ -372,7 +372,7 @@ def test_validation_before_authentication_is_caught(kind, monkeypatch):
 
 
 def test_a_read_that_creates_a_chat_is_caught(kind, monkeypatch):
-    monkeypatch.setattr(app, "_pending", lambda chat: chat.pending())
+    monkeypatch.setattr(history, "pending", lambda chat: chat.pending())
     with pytest.raises(AssertionError, match=r"look\('new'\)"):
         run_test(test_only_a_question_creates_a_chat, kind=kind)
 
