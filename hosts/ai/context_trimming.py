@@ -36,7 +36,7 @@ from quorate.hosts.ai.partial_answer import FAILED, STOPPED
 from quorate.hosts.ai.public_errors import log
 from quorate.hosts.ai.question_ids import by_question
 from quorate.hosts.ai.settings import Settings
-from quorate.hosts.ai.stream_errors import SERVICE_ERRORS, is_permanent, is_too_large
+from quorate.hosts.ai.stream_errors import is_permanent, is_service_error, is_too_large
 
 SUMMARISE: Final = (
     "Summarise this conversation for the assistant who goes on with it. Keep names, figures, "
@@ -102,7 +102,7 @@ class Shortener(AbstractCapability[Any]):
                 text = text[piece_chars:]
             except Exception as error:
                 if not is_too_large(error):
-                    is_refused = is_permanent(error) and not isinstance(error, SERVICE_ERRORS)
+                    is_refused = is_permanent(error) and not is_service_error(error)
                     if is_refused or isinstance(error, UnexpectedModelBehavior):
                         break  # a model that writes no summary must not block every question
                     raise
@@ -141,7 +141,7 @@ class Shortener(AbstractCapability[Any]):
     ) -> ModelResponse:
         """Halve the earlier messages or this answer's own parts, whichever take more room."""
         if not is_too_large(error):
-            if not isinstance(error, SERVICE_ERRORS):
+            if not is_service_error(error):
                 self._repeat_with_less(ctx, request_context, is_refused=is_permanent(error))
             raise error
         conversation, limit = self._conversation, f"one request can be ({error!s:.300})"
@@ -177,9 +177,8 @@ class Shortener(AbstractCapability[Any]):
     async def after_model_request(
         self, ctx: RunContext[Any], *, request_context: ModelRequestContext, response: ModelResponse
     ) -> ModelResponse:
-        if response.finish_reason == "content_filter" and not (
-            response.text or response.tool_calls
-        ):
+        is_empty = not (response.text or response.tool_calls)
+        if is_empty and response.finish_reason == "content_filter":
             self._repeat_with_less(ctx, request_context, is_refused=True)
         return response
 
@@ -190,11 +189,12 @@ class Shortener(AbstractCapability[Any]):
 
         The model may never have accepted an exchange that ended early, so those are omitted first.
         """
-        sent, is_replay = list(request.messages), durable_backend.is_recorded("model")
+        sent = list(request.messages)
+        is_replay = durable_backend.is_recorded("model")
         if not (is_refused or is_replay):  # earlier releases have repeated other requests too
             # Some servers report a file that they cannot read as their own failure.
-            ended = [message for group in _ended_early(sent) for message in group]
-            if all(files.described(part) is part for one in ended for part in one.parts):
+            ended = (one for _, group in by_question(sent) if _ended_early(group) for one in group)
+            if all(files.described(part) is part for message in ended for part in message.parts):
                 return
         for omit, text in (
             (_without_ended, "without the exchanges that failed or were stopped"),
@@ -228,18 +228,16 @@ def _own(ctx: RunContext[Any]) -> list[ModelMessage]:
     return [one for one in ctx.messages if one.run_id == ctx.run_id]
 
 
-def _ended_early(messages: Sequence[ModelMessage]) -> list[Sequence[ModelMessage]]:
-    """Return the exchanges that have failed or were stopped."""
-    groups = ((group, group[-1]) for _, group in by_question(messages))
-    marks = (FAILED, STOPPED)
-    return [
-        g for g, last in groups if last.kind == "response" and (last.text or "").endswith(marks)
-    ]
+def _ended_early(exchange: Sequence[ModelMessage]) -> bool:
+    return (getattr(exchange[-1], "text", None) or "").endswith((FAILED, STOPPED))
 
 
-def _without_ended(messages: Sequence[ModelMessage], _: RunContext[Any]) -> list[ModelMessage]:
-    ended, groups = _ended_early(messages), (group for _id, group in by_question(messages))
-    return [one for group in groups for one in (omitted(group) if group in ended else group)]
+def _without_ended(messages: Sequence[ModelMessage], _ctx: RunContext[Any]) -> list[ModelMessage]:
+    """Replace the exchanges that have failed or were stopped with notes."""
+    groups = (
+        omitted(group) if _ended_early(group) else group for _, group in by_question(messages)
+    )
+    return [message for group in groups for message in group]
 
 
 def _described(messages: Sequence[ModelMessage], ctx: RunContext[Any]) -> list[ModelMessage]:

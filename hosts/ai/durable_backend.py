@@ -23,6 +23,7 @@ from pydantic_ai import durable_exec as engine
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
 from pydantic_ai.exceptions import (
     AgentRunError,
+    FallbackExceptionGroup,
     ModelEmptyResponseError,
     ModelQuotaExceededError,
     UserError,
@@ -182,7 +183,7 @@ def _may_pass(error: BaseException) -> bool:
     if isinstance(error, ModelEmptyResponseError):  # a stream that ended before its first event
         return True
     # The error has a response if the library has failed to download a file.
-    status = getattr(getattr(error, "response", error), "status_code", None)
+    status = getattr(error, "status_code", getattr(getattr(error, "response", 0), "status_code", 0))
     if status in range(400, 500):
         return status in PASSING_STATUSES
     return not (engine.is_non_retryable(error) or isinstance(error, UsageError) or _is_check(error))
@@ -212,7 +213,8 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
         what = "call" if isinstance(operation_id, engine.ToolsetCallToolId) else name.strip("_")
         place, asks = _place.get(), isinstance(operation_id, engine.ModelRequestId)
         streams = isinstance(operation_id, engine.ModelRequestId) and operation_id.streaming
-        sees_events, timeout = streams and place.sees_events, None
+        sees_events = streams and place.sees_events
+        timeout = None
         if asks and (request := place.request):
             if sees_events or place.limits_wait:  # inside the budget, whose waits do not count
                 timeout = StreamTimeout(request, sees_events, place.limits_wait)
@@ -247,7 +249,11 @@ class _Backend(engine.JournalCallableOperationBackend[Retry]):
         again = Retry(
             config.tries, delay=config.delay, delay_max=config.delay_max, on=TransientModelError
         )
-        return await step(_next_step("model" if asks else what), attempt, retry=again)
+        try:
+            return await step(_next_step("model" if asks else what), attempt, retry=again)
+        except FallbackExceptionGroup as error:
+            error.attempts = ()  # they were recorded as dictionaries, which the library cannot read
+            raise
 
 
 async def _emit_tokens(ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:

@@ -58,8 +58,15 @@ def is_permanent(error: BaseException) -> bool:
     if IS_TRANSIENT in vars(error):
         return not vars(error)[IS_TRANSIENT]
     # The library raises these after the step, for example for a filtered response.
-    is_unusable = isinstance(error, exceptions.UnexpectedModelBehavior)
-    return is_unusable or any(map(is_permanent, group_members(error)))
+    kinds = exceptions.UnexpectedModelBehavior | exceptions.ModelRequestRejectedError
+    members = group_members(error)
+    return all(map(is_permanent, members)) if members else isinstance(error, kinds)
+
+
+def is_service_error(error: BaseException) -> bool:
+    """Return whether a request has failed for a reason other than its content."""
+    members = group_members(error)
+    return all(map(is_service_error, members)) if members else isinstance(error, SERVICE_ERRORS)
 
 
 def models_in(model: Model | None) -> Iterator[Model]:

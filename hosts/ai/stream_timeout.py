@@ -54,9 +54,7 @@ class StreamTimeout:
         chosen_s = max((_read_s(value) or 0 for value in timeouts), default=0)
         self._text_limit_s: float = chosen_s or TEXT_SILENCE_MAX_S
         # A client's own timeout lets it retry, and lets a `FallbackModel` try its next model.
-        clients: list[Any] = [
-            client for m in self._models if (client := getattr(m, "client", None))
-        ]
+        clients = [*filter(None, (getattr(model, "client", None) for model in self._models))]
         self._other_limit_s = chosen_s or SILENCE_MAX_S if sees_events and not clients else None
         is_chosen = any(layer.get(name) for layer in layers if layer for name in TIMEOUT_SETTINGS)
         for client in clients:
@@ -76,7 +74,8 @@ class StreamTimeout:
     def restart(self, *, in_text: bool) -> None:
         """Begin to wait for the next event."""
         self._has_output = True
-        self._silent_s = self.waited_s = 0.0
+        self._silent_s = 0.0
+        self.waited_s = 0.0
         self._limit_s = self._text_limit_s if in_text else self._other_limit_s
 
     async def run(self, request: Callable[[], Awaitable[object]]) -> object:
