@@ -55,8 +55,9 @@ async def test_the_provider_gets_a_valid_history_after_a_failed_answer(tmp_path,
 
     async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
         chat = host.agents.get(Shop, "shop")
-        provider.then("Paying.", tool=("pay", {"cents": 5})).then(status=401)
-        with pytest.raises(quorate.AgentError, match="401"):
+        provider.then("Paying.", tool=("pay", {"cents": 5})).then(status=529)
+        await chat.configure(retry=1)
+        with pytest.raises(quorate.AgentError, match="529"):
             await chat.say("Pay, please.")
         await chat.say("Is it paid?")
         messages = provider.requests[-1].body["messages"]

@@ -140,7 +140,7 @@ async def test_earlier_files_that_the_model_refuses_are_described():
             with pytest.raises(quorate.AgentError, match="At most 1"):
                 await chat.say(question)
         assert (await chat.say([picture(6)])).output == "ok"
-        assert "[image/png, 7 bytes]" in ASKED[-1][-3] and len(ASKED[-1][-1].data) == 6
+        assert "draw (succeeded)" in ASKED[-1][-2] and len(ASKED[-1][-1].data) == 6
 
 
 async def test_a_loaded_tool_call_without_a_result_gets_one():
