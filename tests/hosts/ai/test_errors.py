@@ -198,6 +198,20 @@ async def test_an_expired_url_is_described_and_logged(caplog):
         assert caplog.text.count("with descriptions") == 1
 
 
+async def test_a_request_that_the_last_release_has_repeated_is_replayed(monkeypatch):
+    async with one_on_b(Picky, args={"ask_first": ["pay"]}) as (cluster, chat):
+        await chat.say([PHOTO])
+        FAULTS["photo"] = status(500)  # that release took "not supported" in its text for a refusal
+        monkeypatch.setattr(context_trimming, "is_permanent", lambda _: True)
+        run = await cluster.hosts["a"].runs.start(chat.say("fetch"))
+        await pause(3)
+        (approval,) = await chat.approvals()
+        await cluster.kill("b")
+        monkeypatch.undo()
+        await chat.options(timeout=30, retry=30).approve(approval.call_id)
+        assert ((await run).output, ASKED[-1][0]) == ("ok", "[image/png, 5 bytes]")
+
+
 async def test_a_refused_exchange_takes_no_room_and_reaches_no_summary():
     FAULTS["poison"] = status(400)
     async with one_on_b(Picky, args={"context_chars_max": 1000}) as (_, chat):
