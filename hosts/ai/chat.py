@@ -402,7 +402,8 @@ class Chat(Agent):
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
-        reporter = Reporter(settings.tools)
+        call_ids = {id_ for entry in conversation.entries for *_, id_ in entry.calls}
+        reporter = Reporter(settings.tools, call_ids)
         agent = await agent_of(
             self,
             self._services,

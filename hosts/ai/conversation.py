@@ -33,7 +33,7 @@ from pydantic_ai.messages import (
 
 from quorate.core.errors import UsageError
 from quorate.hosts.ai import files
-from quorate.hosts.ai.question_ids import by_question, key_of
+from quorate.hosts.ai.question_ids import VIEW, by_question, digest, key_of
 from quorate.hosts.ai.values import ChatMessage, Role
 
 Event = dict[str, Any]
@@ -374,7 +374,8 @@ class Conversation:
         for place, entry in reversed(list(enumerate(self.entries))):
             number -= len(entry.lines)
             for index, question_id in reversed(entry.questions):
-                if question_id and question in (None, number + index, key_of(question_id)):
+                names = None, number + index, key_of(question_id), digest(question_id)
+                if question_id and question in names:
                     return number + index, question_id, place
         return None
 
@@ -455,7 +456,7 @@ def _no_result(call: ToolCallPart, timestamp: datetime) -> ToolReturnPart:
 def _partial(entry: Entry, kept_count: int) -> Entry:
     """Return the first user and assistant messages of an entry, with their files."""
     prompts = (
-        ModelRequest([part], metadata=message.metadata)
+        ModelRequest([part], metadata=message.metadata and message.metadata | {VIEW: None})
         for message in messages_of(entry.event)
         for part in message.parts
         if isinstance(part, UserPromptPart)

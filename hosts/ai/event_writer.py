@@ -8,7 +8,7 @@ written once, so a replay adds only what a crash lost, and events need no steps 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Container, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from pydantic_ai import RunContext
@@ -64,12 +64,14 @@ class Reporter(AbstractCapability[Any]):
 
     Args:
         tools: The chat's `tools`. If a hook among them may redact arguments, none are streamed.
+        earlier_calls: The IDs of the conversation's tool calls.
     """
 
-    def __init__(self, tools: Sequence[object]) -> None:
+    def __init__(self, tools: Sequence[object], earlier_calls: Container[str]) -> None:
         run = current_run.get()
         self._channel = None if run is None else run.events()
         self._request = ModelRequestParameters()
+        self._earlier_calls = earlier_calls
         self._counts = Counter[str]()
         self._visibility: dict[str, str | None] = {}
         """The `ui_visibility` of each call."""
@@ -137,7 +139,10 @@ class Reporter(AbstractCapability[Any]):
 
     def _call(self, part: BaseToolCallPart[Any]) -> Iterator[Stored]:
         self._visibility[part.tool_call_id] = part.ui_visibility
-        return stored_events.call_events(part)
+        return stored_events.call_events(part, **self._reuse_of(part))
+
+    def _reuse_of(self, part: BaseToolCallPart[Any]) -> Stored:
+        return {"reused": True} if part.tool_call_id in self._earlier_calls else {}
 
     def _result(self, part: BaseToolReturnPart[Any]) -> Iterator[Stored]:
         return stored_events.result_events(part, self._visibility.get(part.tool_call_id))
@@ -196,7 +201,7 @@ class Reporter(AbstractCapability[Any]):
         if kind := self._kind_of(part, start):
             return {"kind": kind}
         if isinstance(part, ToolCallPart) and part.ui_visibility != "private":
-            block = {"call_id": part.tool_call_id, "tool": part.tool_name}
+            block = {"call_id": part.tool_call_id, "tool": part.tool_name, **self._reuse_of(part)}
             is_known = any(other.get("call_id") == part.tool_call_id for other in blocks.values())
             if self._streams_args and not is_known and not isinstance(part.args, dict):
                 return block

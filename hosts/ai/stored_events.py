@@ -45,11 +45,11 @@ def for_page(kind: str, part: str = "", /, **fields: object) -> Stored:
     return stored(TextDelta(part, "")) | {PAGE: {"kind": kind, **fields}}
 
 
-def call_events(part: BaseToolCallPart[Any]) -> Iterator[Stored]:
-    """Yield the event of a call, unless the call is private."""
+def call_events(part: BaseToolCallPart[Any], **page: object) -> Iterator[Stored]:
+    """Yield the event of a call, with these fields for a page, unless the call is private."""
     if part.ui_visibility != "private":
         args, truncated = fitting_args(part.args_as_dict())
-        page = _whole(args=part.args_as_dict()) if truncated else {}
+        page |= _whole(args=part.args_as_dict()) if truncated else {}
         if isinstance(part, NativeToolCallPart):
             page["native"] = True
         yield _with_page(ToolCall(part.tool_call_id, part.tool_name, args, truncated), page)

@@ -41,6 +41,7 @@ DECISION_SCHEMA: Final[Json] = {
 class AgUi(Protocol):
     chat_id_field = "threadId"
     id_fields = ("message_id", "parent_message_id", "entity_id")
+    needs_unique_calls = True
 
     def __init__(self, chat_id: str, answer_id: str, posted: ChatPost | None, version: int) -> None:
         self.answer_id = answer_id

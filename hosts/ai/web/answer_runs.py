@@ -7,7 +7,7 @@ Invariant: a request replaces an exchange only if it asks for that, and is not k
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from copy import deepcopy
 from itertools import pairwise
@@ -55,16 +55,16 @@ async def stop(chat: Chat) -> None:
     if (line := await pending(chat)) is None:
         return
     runs = runs_of(chat)
+    unqueued: set[str] = set()
     # A run that is cancelled before it has queued its question would lose the question.
     for _ in range(QUEUE_POLLS_MAX):
-        started = {run.id for run in await runs.list("web-*", agent=chat.name, status="open")}
-        if started <= {question.run for question in line}:
+        started = _without_children(await runs.list("web-*", agent=chat.name, status="open"))
+        if not (unqueued := {run.id for run in started} - {question.run for question in line}):
             break
         await asyncio.sleep(QUEUE_POLL_S)
         line = await chat.pending()
-    else:  # for example, the `say` of a subclass is still checking it
-        for id_ in started - {question.run for question in line}:  # pyright: ignore[reportPossiblyUnboundVariable]
-            await runs.get(id_).cancel(retry=ATTEMPTS_MAX)
+    for id_ in unqueued:  # for example, the `say` of a subclass is still checking it
+        await runs.get(id_).cancel(retry=ATTEMPTS_MAX)
     if line:
         await chat.interrupt()
         # Until a run has ended, `regenerate()` would take it for a running answer.
@@ -87,7 +87,7 @@ async def answer_run(
     is_explicit = posted.action in ("edit", "regenerate")
     action_id = (posted.request_id or posted.answer_id) if is_explicit else ""
     prefix = f"{name}-{key}-{digest(posted.action, action_id)}"
-    earlier: list[Run[Any]] = sorted(await runs.list(f"{name}-*"), key=_attempt_of)
+    earlier = sorted(_without_children(await runs.list(f"{name}-*")), key=_attempt_of)
     if earlier and not is_explicit:
         return earlier[-1]
     for run in earlier:
@@ -178,6 +178,10 @@ async def _reloaded_answer(chat: Chat, posted: ChatPost, key: str) -> Run[Any]:
     if is_explicit or posted.message_id.startswith(KEPT):
         raise Refused(STALE)
     return await own_run(chat, posted.message_id.removeprefix(PENDING))
+
+
+def _without_children(runs: Iterable[Run[Any]]) -> list[Run[Any]]:
+    return [run for run in runs if "." not in run.id]  # a child's ID begins with its parent's
 
 
 def _attempt_of(run: Run[Any]) -> int:

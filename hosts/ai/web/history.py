@@ -21,7 +21,7 @@ from quorate.hosts.ai.answer_view import derived_view, stored_view
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.conversation import messages_of
 from quorate.hosts.ai.partial_answer import REPLACED
-from quorate.hosts.ai.question_ids import MESSAGE, RUN, by_question, digest, key_of, prompt_in
+from quorate.hosts.ai.question_ids import MESSAGE, by_question, digest, key_of, prompt_in
 from quorate.hosts.ai.stored_events import Stored
 from quorate.hosts.ai.values import Question
 from quorate.hosts.ai.web.protocol import Json, Protocol
@@ -89,7 +89,7 @@ async def read(chat: Chat) -> list[Exchange]:
 
 def _exchanges(messages: Sequence[ModelMessage]) -> Iterator[Exchange]:
     if (view := stored_view(messages)) is not None:
-        yield Exchange((messages[0].metadata or {}).get(RUN, ""), messages[0], view)
+        yield Exchange(next(by_question(messages))[0], messages[0], view)
         return
     for run, group in by_question(messages):
         prompt = prompt_in(group[0])

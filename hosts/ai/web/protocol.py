@@ -166,6 +166,8 @@ class Protocol(ABC):
     """The field of a request body that holds the conversation ID."""
     id_fields: ClassVar[tuple[str, ...]]
     """The fields of events in which Pydantic AI puts random IDs."""
+    needs_unique_calls: ClassVar[bool] = False
+    """Whether the client takes a call with a known ID for the earlier one. Models reuse IDs."""
     stream: UIEventStream[Any, Any, Any, Any]
     answer_id: str
 

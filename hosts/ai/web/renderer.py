@@ -28,6 +28,8 @@ _TEXT_PART: Final = TypeAdapter(native.TextPart)
 class OpenCall:
     """A tool call that has no result yet."""
 
+    id: str
+    """Its ID in the browser."""
     tool: str
     streamed: list[str] | None
     """The deltas of its arguments, until it is complete."""
@@ -48,6 +50,7 @@ class Renderer:
         frames: The server-sent events so far.
         step_start: The index of the first frame within the current step.
         has_corrected: Whether a call's arguments were sent again, because they have changed.
+        has_failed_call: Whether the result of a call is an error.
     """
 
     def __init__(self, protocol: Protocol, run: str) -> None:
@@ -56,10 +59,12 @@ class Renderer:
         self.steps = 0
         self.step_start = 0
         self.has_corrected = False
+        self.has_failed_call = False
         self.calls: dict[str, OpenCall] = {}
         self._stream = protocol.stream
         self._run = run
         self._ids: dict[str, str] = {}
+        self._call_ids: list[str] = []
         self._decisions = 0
         self._request = ""
         self._last_kind = ""
@@ -107,7 +112,7 @@ class Renderer:
                 await self._call(event, call)
             case "tool_progress" if call:
                 call.progress = event["text"]
-                self.add(self.protocol.progress(call_id, event["text"], live=True))
+                self.add(self.protocol.progress(call.id, event["text"], live=True))
             case "tool_result" if call:
                 await self._result(event, call)
             case "approval_request":
@@ -177,25 +182,31 @@ class Renderer:
 
     # --- tool calls -------------------------------------------------------------------------------
 
+    def _open(self, event: Stored, streamed: list[str] | None) -> OpenCall:
+        id_ = call_id = event["call_id"]
+        if self.protocol.needs_unique_calls and (event.get("reused") or id_ in self._call_ids):
+            id_ += f"-{self.protocol.answer_id}-{len(self._call_ids)}"
+        self._call_ids.append(call_id)
+        self.calls[call_id] = OpenCall(id_, event["tool"], streamed)
+        return self.calls[call_id]
+
     async def _args(self, event: Stored, call: OpenCall | None) -> None:
-        call_id, delta = event["call_id"], event["delta"]
+        delta = event["delta"]
         if call is None:
-            self.calls[call_id] = OpenCall(event["tool"], [delta])
-            part = native.ToolCallPart(event["tool"], delta, call_id)
+            part = native.ToolCallPart(event["tool"], delta, self._open(event, [delta]).id)
             await self.send(self._stream.handle_tool_call_start(part))
         elif call.streamed is not None:
             call.streamed.append(delta)
-            more = native.ToolCallPartDelta(args_delta=delta, tool_call_id=call_id)
+            more = native.ToolCallPartDelta(args_delta=delta, tool_call_id=call.id)
             await self.send(self._stream.handle_tool_call_delta(more))
 
     async def _call(self, event: Stored, call: OpenCall | None) -> OpenCall:
         """Render a complete call. `call` is what the browser has of it already."""
-        call_id = event["call_id"]
-        part = native.ToolCallPart(event["tool"], to_json(event["args"]).decode(), call_id)
+        complete = call or self._open(event, None)
+        part = native.ToolCallPart(event["tool"], to_json(event["args"]).decode(), complete.id)
         streamed = call and call.streamed
         if streamed:
             await self.send(self._stream.handle_tool_call_end(part))
-        complete = self.calls.setdefault(call_id, OpenCall(event["tool"], None))
         complete.streamed = None
         complete.is_native = event.get("native", False)
         complete.progress = None if complete.request else ""
@@ -233,11 +244,12 @@ class Renderer:
             await self._decision(event | {"ok": False, "reason": str(content)}, call)
         metadata = event.get("metadata")
         part = native.ToolReturnPart(
-            call.tool, content, call_id, outcome=cast(Any, outcome), metadata=metadata
+            call.tool, content, call.id, outcome=cast(Any, outcome), metadata=metadata
         )
         returned = self._stream.handle_function_tool_result(native.FunctionToolResultEvent(part))
         await self.send(returned, own_ids=str(metadata))
         del self.calls[call_id]
+        self.has_failed_call |= outcome != "success"
 
     # --- frames -----------------------------------------------------------------------------------
 

@@ -62,13 +62,16 @@ class Writer:
             return await self._retract(piece.pieces)
         self._pieces.append(piece)
         await self.renderer.render(self._budget.shown(piece))
-        return await self._corrected()
+        return await self._corrected(is_last=False)
 
-    async def _corrected(self) -> list[str]:
-        """Take the new frames. Not every client of AG-UI lets a call's arguments be sent again."""
-        frames = self._take()
-        if self.renderer.has_corrected:
-            self.renderer.has_corrected = False
+    async def _corrected(self, *, is_last: bool = True) -> list[str]:
+        """Take the new frames, with a snapshot for what the events of AG-UI cannot say.
+
+        Those are the new arguments of a call, and the `error` of a result.
+        """
+        renderer, frames = self.renderer, self._take()
+        if renderer.has_corrected or (is_last and renderer.has_failed_call):
+            renderer.has_corrected = False
             frames += await self.snapshot()
         return frames
 
@@ -100,9 +103,13 @@ class Writer:
                 renderer.add(*protocol.decided(renderer.decided_id(call_id), call_id, None))
             elif call.progress is not None:
                 text = call.progress or "(not finished)"
-                renderer.add(protocol.progress(call_id, text, live=False))
-        await renderer.send(protocol.paused(asks))
-        return self._take()
+                renderer.add(protocol.progress(call.id, text, live=False))
+        frames = await self._corrected()
+        shown = {
+            id_: ask._replace(call_id=renderer.calls[ask.call_id].id) for id_, ask in asks.items()
+        }
+        await renderer.send(protocol.paused(shown))
+        return frames + self._take()
 
     async def finish(self, reply: Reply) -> list[str]:
         renderer = self.renderer

@@ -12,6 +12,7 @@ from random import Random
 import pytest
 
 from quorate.ai import ChatApp
+from quorate.hosts.ai.web import history
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai import drawn_answers, npm_pages
 from tests.hosts.ai.drawn_answers import SCRIPTS, SECRET, draw_question, plain_question
@@ -36,6 +37,8 @@ def differences(live, reloaded, path="messages"):
         path += f"<{live['type']}>" if "type" in live else ""
         if live.get("type") == reloaded.get("type"):
             for key in live | reloaded:
+                if key == "id" and "approved" in live:  # the token of a request that is over
+                    continue
                 values = live.get(key, ABSENT), reloaded.get(key, ABSENT)
                 yield from differences(*values, f"{path}.{key}")
             return
@@ -182,11 +185,11 @@ def test_a_reloaded_page_equals_the_live_one(node, protocol, seed):
 
 
 def test_a_history_that_loses_a_message_is_noticed(node, monkeypatch):
-    history = ChatApp._history
+    render = history.render
 
     async def without_first_message(*args, **kwargs):
-        return (await history(*args, **kwargs))[1:]
+        return (await render(*args, **kwargs))[1:]
 
-    monkeypatch.setattr(ChatApp, "_history", without_first_message)
+    monkeypatch.setattr(history, "render", without_first_message)
     with pytest.raises(AssertionError, match="differs"):
         run_scenario(converse(node, "vercel-ai", 0))

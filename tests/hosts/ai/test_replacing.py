@@ -107,6 +107,7 @@ async def test_a_browser_replaces_once_for_each_action(kind, reload, monkeypatch
         a, c = browser(), browser("c")
         if reload == "of an earlier release":
             monkeypatch.setattr("quorate.hosts.ai.chat.with_run", lambda messages, *_: messages)
+            monkeypatch.setattr(Chat, "_with_view", lambda self, event, *_: event)
         await a.post(a.body(a.message("first", "m0")))
         posting = await started(a.post(a.body(a.message("a"))))
         during = (await a.history())[2]["id"]
@@ -115,7 +116,8 @@ async def test_a_browser_replaces_once_for_each_action(kind, reload, monkeypatch
         await a.post(a.body(a.message("later", "m2")))
         monkeypatch.undo()
         history = await a.history()
-        assert "A2" in str(history[3]) and STOPPED in str(history[3])
+        assert "A2" in str(history[3]) and STOPPED in str(history[3:5])
+        later = [message for message in history if message["role"] == "user"][-1]
         id_ = {"never": "m1", "during": during}.get(reload, history[2]["id"])
         actions = [("regenerate", "a"), ("regenerate", "a"), ("edit", "b"), ("edit", "a")]
         for number, (action, text) in enumerate(actions, 4):
@@ -132,7 +134,7 @@ async def test_a_browser_replaces_once_for_each_action(kind, reload, monkeypatch
             )
         assert await texts(chat) == ["first", "A1.", "a", "A7."]
         with pytest.raises(AssertionError, match="removed"):
-            await a.replace(history[4], "regenerate", "stale")
+            await a.replace(later, "regenerate", "stale")
 
 
 @both_protocols
@@ -267,6 +269,8 @@ def test_injected_bug_an_edit_erases_an_interrupted_call(monkeypatch):
 
 def test_injected_bug_a_continuation_forgets_its_request(monkeypatch):
     resume = answer_runs._continue_if_tools_ran
-    monkeypatch.setattr(answer_runs, "_continue_if_tools_ran", lambda chat, run, _: resume(chat, run, None))
+    monkeypatch.setattr(
+        answer_runs, "_continue_if_tools_ran", lambda chat, run, _: resume(chat, run, None)
+    )
     with pytest.raises(AssertionError, match="2 == 1"):
         run_test(test_only_a_new_action_repeats_a_tool, kind=Vercel)
