@@ -12,6 +12,7 @@ from random import Random
 import pytest
 
 from quorate.ai import ChatApp
+from quorate.hosts.ai.web import history
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai import drawn_answers, npm_pages
 from tests.hosts.ai.drawn_answers import SCRIPTS, SECRET, draw_question, plain_question
@@ -21,6 +22,8 @@ DEFAULT_SEEDS = "0:200" if os.environ.get("QUORATE_SOAK") else "0:6"
 SEEDS = range(*map(int, os.environ.get("QUORATE_CHATS", DEFAULT_SEEDS).split(":")))
 CHATS = (*[drawn_answers.TextChat] * 2, drawn_answers.ToolOutputChat, drawn_answers.PromptedChat)
 ACTIONS = 4
+ARRIVAL_S = 1.0
+"""The time within which a question with large files must appear in `/messages`."""
 ABSENT = "<absent>"
 
 
@@ -90,11 +93,9 @@ class User:
                 self.page = await self.load()  # no stream is open that could tell the page
                 assert not self.page.approvals, "a stopped answer still asks for approval"
                 return True
-            pages = [self.page, await self.load()]
+            pages = [self.page, await self.load(), other_page]
             self.compare(pages[1], "after the response")
-            if other_page is not None:
-                self.compare(other_page, "during the response")
-                pages.append(other_page)
+            self.compare(other_page, "during the response")
             self.page = self.random.choice(pages)
             if not self.page.approvals:
                 return was_stopped or error is not None
@@ -117,9 +118,12 @@ class User:
             print(f"another tab loads after {seconds} s")
             await pause(seconds)
             page = await self.load()
-            # A tab that loads before the request has arrived cannot know of it.
-            is_early = seconds < 0.1 and page.responses[0].json() == before
-            return None if is_early else page
+            # A tab cannot know of a request that has not arrived. It gets an event from `/changes`.
+            while action != "decide" and page.responses[0].json() == before and seconds < ARRIVAL_S:
+                seconds += 0.02
+                await pause(0.02)
+                page = await self.load()
+            return page
 
         _, *results = await asyncio.gather(acting, stop_later(), load_later(self.moment()))
         assert self.page.responses, f"the client sent no request for {action}"
@@ -147,7 +151,7 @@ class User:
             assert response.is_success, f"status {response.status_code}: {response.text}"
             assert SECRET not in response.text, f"{response.url.path} reveals a secret"
         is_from_server = page.error is None or page.error.startswith("The answer ")
-        assert is_from_server, f"the client failed: {page.error}"
+        assert is_from_server, f"the client failed: {page.error:.300}"
         return page
 
     def compare(self, reloaded, when):
@@ -182,11 +186,11 @@ def test_a_reloaded_page_equals_the_live_one(node, protocol, seed):
 
 
 def test_a_history_that_loses_a_message_is_noticed(node, monkeypatch):
-    history = ChatApp._history
+    render = history.render
 
     async def without_first_message(*args, **kwargs):
-        return (await history(*args, **kwargs))[1:]
+        return (await render(*args, **kwargs))[1:]
 
-    monkeypatch.setattr(ChatApp, "_history", without_first_message)
+    monkeypatch.setattr(history, "render", without_first_message)
     with pytest.raises(AssertionError, match="differs"):
         run_scenario(converse(node, "vercel-ai", 0))

@@ -137,7 +137,10 @@ class AgUiPage extends Page {
 
   async resume(parameters) {
     this.error = undefined;
-    const onRunErrorEvent = ({ event }) => void (this.error = event.message);
+    const onRunErrorEvent = ({ event }) => {
+      this.error = event.message;
+      this.agent.pendingInterrupts = []; // the client keeps decided ones if the answer then fails
+    };
     await this.agent
       .runAgent({ runId: this.nextId(), ...parameters }, { onRunErrorEvent })
       .catch((error) => (this.error ??= error.message));
