@@ -195,6 +195,10 @@ class Protocol(ABC):
     def messages(frames: Sequence[str]) -> list[Json]:
         """Return the messages that the protocol's client builds from the frames of an answer."""
 
+    def frame(self, event: Any) -> str:
+        """Encode an event as a server-sent event."""
+        return self.stream.encode_event(event)
+
     def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> str:
         """Return the frame that replaces the browser's messages, if there is no `reset_step`."""
         raise NotImplementedError

@@ -249,6 +249,7 @@ class Renderer:
         returned = self._stream.handle_function_tool_result(native.FunctionToolResultEvent(part))
         await self.send(returned, own_ids=str(metadata))
         del self.calls[call_id]
+        self._stream.new_message_id()  # or a specialist's next call would join the result
         self.has_failed_call |= outcome != "success"
 
     # --- frames -----------------------------------------------------------------------------------
@@ -268,7 +269,7 @@ class Renderer:
             call = self.calls.get(getattr(event, "tool_call_id", ""))
             if call and call.is_native and hasattr(event, "provider_executed"):
                 event.provider_executed = True
-            self.frames.append(self._stream.encode_event(event))
+            self.frames.append(self.protocol.frame(event))
 
 
 def _parsed(texts: list[str], *, is_partial: bool = True) -> Any:

@@ -136,6 +136,13 @@ class Vercel(Protocol):
                 known.update({(kind, chunk["id"]): chunk} if "id" in chunk else {})
         return [message]
 
+    def frame(self, event: Any) -> str:
+        frame = self.stream.encode_event(event)
+        for name in ("output", "data"):  # the adapter omits a null, which the SDK then refuses
+            if getattr(event, name, "") is None:
+                frame = frame.replace("{", f'{{"{name}":null,', 1)
+        return frame
+
     def metadata(self, value: Json) -> list[Any]:
         return [chunks.MessageMetadataChunk(message_metadata=value)]
 

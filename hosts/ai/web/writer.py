@@ -90,7 +90,7 @@ class Writer:
         dropped = old.protocol.messages(old.frames[old.step_start :])
         drops_thinking = any(message["role"] == "reasoning" for message in dropped)
         frames += await self.snapshot(self._sent, drops_thinking=drops_thinking)
-        frames += map(old.protocol.stream.encode_event, old.protocol.reset_step() or ())
+        frames += map(old.protocol.frame, old.protocol.reset_step() or ())
         return frames + self._take()
 
     async def pause(self, asks: dict[str, Approval]) -> list[str]:
