@@ -139,10 +139,10 @@ class Reporter(AbstractCapability[Any]):
 
     def _call(self, part: BaseToolCallPart[Any]) -> Iterator[Stored]:
         self._visibility[part.tool_call_id] = part.ui_visibility
-        return stored_events.call_events(part, **self._reuse_of(part))
+        return stored_events.call_events(part, **self._reuse_of(part.tool_call_id))
 
-    def _reuse_of(self, part: BaseToolCallPart[Any]) -> Stored:
-        return {"reused": True} if part.tool_call_id in self._earlier_calls else {}
+    def _reuse_of(self, call_id: str) -> Stored:
+        return {"reused": True} if call_id in self._earlier_calls else {}
 
     def _result(self, part: BaseToolReturnPart[Any]) -> Iterator[Stored]:
         return stored_events.result_events(part, self._visibility.get(part.tool_call_id))
@@ -201,10 +201,10 @@ class Reporter(AbstractCapability[Any]):
         if kind := self._kind_of(part, start):
             return {"kind": kind}
         if isinstance(part, ToolCallPart) and part.ui_visibility != "private":
-            block = {"call_id": part.tool_call_id, "tool": part.tool_name, **self._reuse_of(part)}
+            block = {"call_id": part.tool_call_id, "tool": part.tool_name}
             is_known = any(other.get("call_id") == part.tool_call_id for other in blocks.values())
             if self._streams_args and not is_known and not isinstance(part.args, dict):
-                return block
+                return block | self._reuse_of(part.tool_call_id)
         return {}
 
     def _kind_of(self, part: object, start: str) -> str:

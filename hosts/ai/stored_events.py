@@ -76,10 +76,9 @@ def result_events(part: BaseToolReturnPart[Any], call_visibility: str | None) ->
     yield _with_page(result, page)
 
 
-def file_events(content: object, name: str = "") -> Iterator[Stored]:
+def file_events(content: Any, name: str = "") -> Iterator[Stored]:
     """Yield an event for each file that the model or a tool has produced."""
-    items: Any = content if isinstance(content, list | tuple) else [content]
-    for item in items:
+    for item in content if type(content) in (list, tuple) else [content]:
         if isinstance(item, BinaryContent):
             event = for_page("file", name, **_whole(url=item.data_uri))
             event[PAGE]["description"] = files.shown(item)

@@ -64,7 +64,9 @@ class Renderer:
         self._stream = protocol.stream
         self._run = run
         self._ids: dict[str, str] = {}
-        self._call_ids: list[str] = []
+        self._call_steps: dict[str, int] = {}
+        """The last step in which each ID of a call was used."""
+        self._call_count = 0
         self._decisions = 0
         self._request = ""
         self._last_kind = ""
@@ -142,6 +144,14 @@ class Renderer:
                 {"call_id": call_id, "content": NO_RESULT, "outcome": "failed"}, call
             )
 
+    async def abandon(self) -> None:
+        """End what is still streaming, in a step that the browser is about to discard."""
+        await self.end_block()
+        for call in self.calls.values():
+            if call.streamed is not None:
+                part = native.ToolCallPart(call.tool, None, call.id)
+                await self.send(self._stream.handle_tool_call_end(part))
+
     # --- text, reasoning and structured output ----------------------------------------------------
 
     async def _delta(self, event: Stored) -> None:
@@ -184,9 +194,14 @@ class Renderer:
 
     def _open(self, event: Stored, streamed: list[str] | None) -> OpenCall:
         id_ = call_id = event["call_id"]
-        if self.protocol.needs_unique_calls and (event.get("reused") or id_ in self._call_ids):
-            id_ += f"-{self.protocol.answer_id}-{len(self._call_ids)}"
-        self._call_ids.append(call_id)
+        is_reused = event.get("reused") or call_id in self._call_steps
+        # All calls of a specialist fall into one step, and no client tells those apart.
+        if (is_reused and self.protocol.needs_unique_calls) or self._call_steps.get(
+            id_
+        ) == self.steps:
+            id_ += f"-{self.protocol.answer_id}-{self._call_count}"
+        self._call_steps[call_id] = self.steps
+        self._call_count += 1
         self.calls[call_id] = OpenCall(id_, event["tool"], streamed)
         return self.calls[call_id]
 

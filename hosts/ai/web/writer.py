@@ -33,6 +33,7 @@ class Writer:
         """The stored events that have not been retracted."""
         self._budget = PageBudget()
         self._sent = 0
+        self._has_dropped_thinking = False
         self.renderer = Renderer(new_protocol(), run)
 
     @property
@@ -67,10 +68,12 @@ class Writer:
     async def _corrected(self, *, is_last: bool = True) -> list[str]:
         """Take the new frames, with a snapshot for what the events of AG-UI cannot say.
 
-        Those are the new arguments of a call, and the `error` of a result.
+        Those are the new arguments of a call, the `error` of a result, and the removal of the
+        placeholder for reasoning that was taken back.
         """
         renderer, frames = self.renderer, self._take()
-        if renderer.has_corrected or (is_last and renderer.has_failed_call):
+        is_due = is_last and (renderer.has_failed_call or self._has_dropped_thinking)
+        if is_due or renderer.has_corrected:
             renderer.has_corrected = False
             frames += await self.snapshot()
         return frames
@@ -78,7 +81,7 @@ class Writer:
     async def _retract(self, count: int) -> list[str]:
         """Discard the whole step, and then write the part of it that still stands again."""
         old = self.renderer
-        await old.close()
+        await old.abandon()
         frames = self._take()
         del self._pieces[-count:]
         self._budget = PageBudget()
@@ -89,6 +92,7 @@ class Writer:
         self._sent = self.renderer.step_start
         dropped = old.protocol.messages(old.frames[old.step_start :])
         drops_thinking = any(message["role"] == "reasoning" for message in dropped)
+        self._has_dropped_thinking |= drops_thinking
         frames += await self.snapshot(self._sent, drops_thinking=drops_thinking)
         frames += map(old.protocol.frame, old.protocol.reset_step() or ())
         return frames + self._take()
