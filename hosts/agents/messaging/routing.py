@@ -397,6 +397,8 @@ class MessageRouter:
             await self._group.read_point("linearizable", left_s)
             record = directory.lookup(target)
             if record is None:
+                if await start_missing_agent(hold.messages(), until):  # one has joined meanwhile
+                    return "", 0
                 raise AgentNotFound(f"agent {target!r} does not exist")
         is_failed = record.status == "failed"
         if is_failed or (not record.lease and last_pause(self._group, record)):

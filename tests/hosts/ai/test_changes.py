@@ -134,3 +134,14 @@ async def test_an_idle_page_costs_one_call_for_each_response_and_reads_no_messag
         async with following(cluster.hosts["c"]):
             await pause(4 * changes.RESPONSE_S)
         assert len(calls) <= 6
+
+
+@pytest.mark.parametrize("delay_s", [0.0001, 0.001])
+async def test_a_first_call_starts_a_chat_that_a_page_is_just_looking_for(delay_s):
+    async with one_on_b(Parrot) as (cluster, _):
+        for host in cluster.hosts.values():
+            chat_id = f"new-{host.id}"
+            response = asyncio.ensure_future(EventSource(host, Parrot, chat_id).connect())
+            await pause(delay_s)
+            assert await host.agents.get(Parrot, chat_id).pending() == []
+            await response
