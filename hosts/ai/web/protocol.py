@@ -166,6 +166,8 @@ class Protocol(ABC):
     """The field of a request body that holds the conversation ID."""
     id_fields: ClassVar[tuple[str, ...]]
     """The fields of events in which Pydantic AI puts random IDs."""
+    needs_unique_calls: ClassVar[bool] = False
+    """Whether the client takes a call with a known ID for the earlier one. Models reuse IDs."""
     stream: UIEventStream[Any, Any, Any, Any]
     answer_id: str
 
@@ -192,6 +194,10 @@ class Protocol(ABC):
     @abstractmethod
     def messages(frames: Sequence[str]) -> list[Json]:
         """Return the messages that the protocol's client builds from the frames of an answer."""
+
+    def frame(self, event: Any) -> str:
+        """Encode an event as a server-sent event."""
+        return self.stream.encode_event(event)
 
     def snapshot(self, messages: list[Json], *, drops_thinking: bool) -> str:
         """Return the frame that replaces the browser's messages, if there is no `reset_step`."""

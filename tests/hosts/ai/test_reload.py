@@ -39,6 +39,8 @@ def differences(live, reloaded, path="messages"):
         path += f"<{live['type']}>" if "type" in live else ""
         if live.get("type") == reloaded.get("type"):
             for key in live | reloaded:
+                if key == "id" and "approved" in live:  # the token of a request that is over
+                    continue
                 values = live.get(key, ABSENT), reloaded.get(key, ABSENT)
                 yield from differences(*values, f"{path}.{key}")
             return
