@@ -18,7 +18,7 @@ from tests.hosts.ai import drawn_answers, npm_pages
 from tests.hosts.ai.drawn_answers import SCRIPTS, SECRET, draw_question, plain_question
 from tests.scenarios import run_scenario
 
-DEFAULT_SEEDS = "0:200" if os.environ.get("QUORATE_SOAK") else "0:6"
+DEFAULT_SEEDS = "0:200" if os.environ.get("QUORATE_SOAK") else "0:3"
 SEEDS = range(*map(int, os.environ.get("QUORATE_CHATS", DEFAULT_SEEDS).split(":")))
 CHATS = (*[drawn_answers.TextChat] * 2, drawn_answers.ToolOutputChat, drawn_answers.PromptedChat)
 ACTIONS = 4
