@@ -41,6 +41,8 @@ class OpenCall:
     is_decided: bool = False
     was_asked: bool = False
     """Whether an earlier response has sent its approval request."""
+    has_interim_output: bool = False
+    """Whether an earlier response has ended while it was running."""
 
 
 class Renderer:
@@ -121,6 +123,10 @@ class Renderer:
                 call = call or await self._call(event, None)  # a hidden tool
                 call.progress = None
                 call.request = event
+                if call.has_interim_output:  # a denial would leave it there
+                    await self._make_available(
+                        native.ToolCallPart(call.tool, event["args"], call.id)
+                    )
             case "approval_decision" if call:
                 await self._decision(event, call)
             case "file" if "url" in event:
@@ -229,9 +235,12 @@ class Renderer:
             self.has_corrected |= call is not None
             await self.send(self._stream.handle_tool_call_start(part))
             await self.send(self._stream.handle_tool_call_end(part))
+        await self._make_available(part)
+        return complete
+
+    async def _make_available(self, part: native.ToolCallPart) -> None:
         validated = native.FunctionToolCallEvent(part, args_valid=True)
         await self.send(self._stream.handle_function_tool_call(validated))
-        return complete
 
     async def _decision(self, event: Stored, call: OpenCall) -> None:
         if event["ok"] and event["args"] is not None:

@@ -54,6 +54,7 @@ class AnswerResponse:
                 await self.writer.write(event)
             for call in self.writer.renderer.calls.values():
                 call.was_asked = call.request is not None
+                call.has_interim_output = call.progress is not None
             if self.resync and not self.skip:
                 yield "".join(await self.writer.snapshot())
             while True:
