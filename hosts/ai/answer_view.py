@@ -23,12 +23,18 @@ from pydantic_ai.messages import (
 )
 from pydantic_core import to_json
 
-from quorate.hosts.ai import conversation, stored_events
-from quorate.hosts.ai.conversation import Event, exchange, messages_of
-from quorate.hosts.ai.events import PAGE, TextDelta, ThinkingDelta, ToolProgress
-from quorate.hosts.ai.partial_answer import FAILED, STOPPED
-from quorate.hosts.ai.question_ids import VIEW, digest
-from quorate.hosts.ai.stored_events import PAGE_BYTES_MAX, Stored, fitting, fitting_args, stored
+from quorate.hosts.ai import stored_events
+from quorate.hosts.ai.conversation import CLIPPED_CHARS, Event, clip, exchange, messages_of
+from quorate.hosts.ai.events import (
+    PAGE,
+    ApprovalDecision,
+    ApprovalRequest,
+    TextDelta,
+    ThinkingDelta,
+    ToolProgress,
+)
+from quorate.hosts.ai.question_ids import digest, set_view, view_in
+from quorate.hosts.ai.stored_events import PAGE_BYTES_MAX, Stored, bounded, bounded_args, stored
 
 SHORT_BYTES: Final = 1000
 """What a page gets of a value once the answer has used up `PAGE_BYTES_MAX`."""
@@ -49,16 +55,18 @@ class PageBudget:
         event.pop(PAGE, None)
         if event["kind"] == "args":  # without them, the call only shows its arguments later
             return event if self._take(event["delta"], free_bytes=0) else event | {"delta": ""}
+        if event["kind"] in (ApprovalRequest.kind, ApprovalDecision.kind):
+            return event  # the user must see what is to be approved
         for field in ("args", "content", "metadata", "url", "details"):
             if field not in event or self._take(event[field]):
                 continue
-            if field not in piece:
+            value = piece.get(field, event[field])  # a typed event has a shorter form
+            if field not in ("args", "content"):
                 del event[field]
-            elif field in piece.get(PAGE, ()) and self._take(piece[field]):
-                event[field] = piece[field]
+            elif self._take(value):
+                event[field] = value
             else:
-                shorten = fitting_args if field == "args" else fitting
-                event[field] = shorten(piece[field], SHORT_BYTES)[0]
+                event[field] = (bounded_args if field == "args" else bounded)(value, SHORT_BYTES)[0]
         return event
 
     def _take(self, value: object, free_bytes: int = SHORT_BYTES) -> bool:
@@ -69,15 +77,15 @@ class PageBudget:
         return True
 
 
-def ending_event(*, is_stopped: bool) -> Stored:
+def ending_event(mark: str) -> Stored:
     """Return the last event of the view of an answer that has ended early."""
-    return {"kind": "ending", "description": STOPPED if is_stopped else FAILED}
+    return {"kind": "ending", "description": mark}
 
 
 def output_events(output: object) -> Iterator[Stored]:
     """Yield the last event of the view of an answer with structured output."""
     if not isinstance(output, str):
-        yield {"kind": "output", "output": fitting(output, PAGE_BYTES_MAX)[0]}
+        yield {"kind": "output", "output": bounded(output, PAGE_BYTES_MAX)[0]}
 
 
 def view_of(pieces: Iterable[Stored]) -> list[Stored]:
@@ -88,7 +96,7 @@ def view_of(pieces: Iterable[Stored]) -> list[Stored]:
         field = _delta_field(event)
         if field and view and view[-1] | {field: ""} == event | {field: ""}:
             deltas.setdefault(len(view) - 1, [view[-1][field]]).append(event[field])
-        elif event["kind"] != ToolProgress.kind:  # the call's result replaces it
+        elif event["kind"] not in (ToolProgress.kind, "mark"):  # a later event replaces those
             view.append(event)
     for index, texts in deltas.items():
         view[index][_delta_field(view[index])] = "".join(texts)
@@ -100,21 +108,31 @@ def _delta_field(event: Stored) -> str:
     return "text" if is_text else "delta" if "delta" in event else ""
 
 
-def with_view(event: Event, view: Sequence[Stored], bytes_max: int) -> Event:
-    """Return an exchange with its view, or without one if both cannot fit."""
+def with_view(event: Event, view: Sequence[Stored], bytes_max: int, *, has_hooks: bool) -> Event:
+    """Return an exchange with its view, unless both cannot fit or a hook has redacted its text."""
     messages = messages_of(event)
-    for packed in (_packed(view, _values(messages)), view):
-        marked = _with_metadata(messages, packed)
-        # A clipped message has lost the values that the view refers to.
-        fitted = conversation.fitting(marked, bytes_max) if packed is view else exchange(marked)
-        if len(fitted["exchange"].encode()) <= bytes_max:
-            return event | fitted
-    return event | exchange(_with_metadata(messages, None))
+    if not (has_hooks and _has_other_text(view, messages)):
+        # The view has what was clipped from the results. Only those give way to it.
+        for chars in (None, *CLIPPED_CHARS[1:3]):
+            kept = [_with_clipped_results(message, chars) for message in messages]
+            marked = exchange([set_view(kept[0], _packed(view, _values(kept))), *kept[1:]])
+            if len(marked["exchange"].encode()) <= bytes_max:
+                return event | marked
+    return event | exchange([set_view(messages[0], None), *messages[1:]])
 
 
-def _with_metadata(messages: Sequence[ModelMessage], view: object) -> list[ModelMessage]:
-    metadata = {**(messages[0].metadata or {}), VIEW: view}
-    return [replace(messages[0], metadata=metadata), *messages[1:]]
+def _has_other_text(view: Sequence[Stored], messages: Sequence[ModelMessage]) -> bool:
+    kept = "".join(value for value in _values(messages).values() if isinstance(value, str))
+    return any(event[field] not in kept for event in view if (field := _delta_field(event)))
+
+
+def _with_clipped_results(message: ModelMessage, chars: int | None) -> ModelMessage:
+    def clipped(part: Any) -> Any:
+        if chars and part.part_kind == "tool-return" and len(str(part.content)) > chars:
+            return replace(part, content=clip(part.content, chars))
+        return part
+
+    return replace(message, parts=[*map(clipped, message.parts)])
 
 
 def _values(messages: Sequence[ModelMessage]) -> dict[str, Any]:
@@ -127,7 +145,7 @@ def _values(messages: Sequence[ModelMessage]) -> dict[str, Any]:
             values.append(part.content.data_uri)
         elif not isinstance(part, UserPromptPart):
             values += [getattr(part, "content", None), getattr(part, "metadata", None)]
-    plain = (fitting(value, PAGE_BYTES_MAX)[0] for value in values if value)
+    plain = (bounded(value, PAGE_BYTES_MAX)[0] for value in values if value)
     return {digest(value): value for value in plain}
 
 
@@ -143,7 +161,7 @@ def _packed(view: Sequence[Stored], values: dict[str, Any]) -> list[Stored]:
 
 def stored_view(messages: Sequence[ModelMessage]) -> list[Stored] | None:
     """Return the view that was stored with an exchange, if it has a complete one."""
-    packed: list[Stored] | None = (messages[0].metadata or {}).get(VIEW) if messages else None
+    packed: list[Stored] | None = view_in(messages[0]) if messages else None
     if packed is not None:
         values = _values(messages)
         with suppress(KeyError):  # a program has edited the exported messages
@@ -162,6 +180,7 @@ def derived_view(messages: Sequence[ModelMessage]) -> list[Stored]:
 def _events(messages: Sequence[ModelMessage]) -> Iterator[Stored]:
     visibility: dict[str, str | None] = {}
     for number, message in enumerate(messages):
+        is_public = True
         for index, part in enumerate(message.parts):
             name = f"{number}.{index}"
             if isinstance(part, TextPart | ThinkingPart) and part.content:
@@ -174,7 +193,8 @@ def _events(messages: Sequence[ModelMessage]) -> Iterator[Stored]:
                     yield from output_events(part.args_as_dict())
             elif isinstance(part, BaseToolReturnPart):
                 yield from stored_events.result_events(part, visibility.get(part.tool_call_id))
-            elif isinstance(part, UserPromptPart) and number:  # a tool has returned it
+                is_public &= visibility.get(part.tool_call_id) in (None, "public")
+            elif isinstance(part, UserPromptPart) and number and is_public:  # from a tool
                 yield from stored_events.file_events(part.content)
             yield from stored_events.ending_events(part, name)
     if responses := [message for message in messages if isinstance(message, ModelResponse)]:

@@ -53,7 +53,7 @@ from quorate.hosts.ai.conversation import (
     settings_event,
 )
 from quorate.hosts.ai.delegation import Delegation, Specialist
-from quorate.hosts.ai.event_writer import Reporter
+from quorate.hosts.ai.event_writer import Reporter, has_redacting_hooks
 from quorate.hosts.ai.export import exported, imported, pages
 from quorate.hosts.ai.page_messages import PageMessages
 from quorate.hosts.ai.partial_answer import (
@@ -67,13 +67,14 @@ from quorate.hosts.ai.question_ids import RETRIED, digest, key_of, prompt_in, wi
 from quorate.hosts.ai.reply_decoding import reply_reader
 from quorate.hosts.ai.settings import NAMES, Settings, agent_of, model_of, settings_of
 from quorate.hosts.ai.state_quota import Room
-from quorate.hosts.ai.stored_events import Stored
+from quorate.hosts.ai.stored_events import Stored, for_page
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import DRAFT, LOG, PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
 from quorate.hosts.model.durable import DurableOptions, durable, fitting_id, request_id
 from quorate.hosts.model.hooks import options, shared
 from quorate.hosts.model.turn import current_turn
+from quorate.hosts.user_code.value_validation import encoded
 
 LINE: Final = "chat.questions"
 QUESTIONS_MAX: Final = 100
@@ -362,12 +363,14 @@ class Chat(Agent):
             is_kept = (has_failed and not replaces) or run.is_cancelled()
             if is_kept and (channel := run.events()):  # not a dry run
                 texts = (event["text"] for event in channel.items() if event["kind"] == "text")
-                mark = STOPPED if run.is_cancelled() else FAILED
-                text, ending = "".join(texts), ending_event(is_stopped=run.is_cancelled())
+                text, mark = "".join(texts), STOPPED if run.is_cancelled() else FAILED
+                # A stop can still arrive, so the run's status does not tell a page the mark.
+                ending = for_page("mark", description=mark)
+                channel.add_once(f"mark/{run.retries}/{mark}", encoded(ending, "an event"))
 
                 def closed(stored: Event | None, cause: BaseException = error) -> Event:
                     event = draft.closed(question, text, mark, cause, stored)
-                    return self._with_view(event, channel, ending)
+                    return self._with_view(event, channel, ending_event(mark))
 
                 async def close() -> None:
                     if parts and not await self._room.missing_bytes(files_bytes):
@@ -402,8 +405,8 @@ class Chat(Agent):
             settings = replace(settings, model=latest.model, model_settings=latest.model_settings)
         shortener = Shortener(self.name, settings, await model_of(settings, self.agents))
         gate = AskFirst(self.name, settings.ask_first)
-        call_ids = {id_ for entry in conversation.entries for *_, id_ in entry.calls}
-        reporter = Reporter(settings.tools, call_ids)
+        exchanges = [entry.event.get("exchange", "") for entry in conversation.entries]
+        reporter = Reporter(settings.tools, exchanges)
         agent = await agent_of(
             self,
             self._services,
@@ -444,7 +447,9 @@ class Chat(Agent):
 
     def _with_view(self, event: Event, channel: EventChannel, *last: Stored) -> Event:
         """Add what a page has been shown to an exchange."""
-        return with_view(event, [*view_of(channel.items()), *last], self._room.exchange_bytes_max)
+        view = [*view_of(channel.items()), *last]
+        has_hooks = has_redacting_hooks(settings_of(self).tools)  # only a class can have hooks
+        return with_view(event, view, self._room.exchange_bytes_max, has_hooks=has_hooks)
 
     async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
         """Wait for the earlier answers and for room, and return the conversation at that time."""

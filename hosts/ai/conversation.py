@@ -33,7 +33,7 @@ from pydantic_ai.messages import (
 
 from quorate.core.errors import UsageError
 from quorate.hosts.ai import files
-from quorate.hosts.ai.question_ids import VIEW, by_question, digest, key_of
+from quorate.hosts.ai.question_ids import by_question, digest, key_of, set_view
 from quorate.hosts.ai.values import ChatMessage, Role
 
 Event = dict[str, Any]
@@ -456,7 +456,7 @@ def _no_result(call: ToolCallPart, timestamp: datetime) -> ToolReturnPart:
 def _partial(entry: Entry, kept_count: int) -> Entry:
     """Return the first user and assistant messages of an entry, with their files."""
     prompts = (
-        ModelRequest([part], metadata=message.metadata and message.metadata | {VIEW: None})
+        set_view(ModelRequest([part], metadata=message.metadata), None)
         for message in messages_of(entry.event)
         for part in message.parts
         if isinstance(part, UserPromptPart)

@@ -8,7 +8,7 @@ written once, so a replay adds only what a crash lost, and events need no steps 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterable, AsyncIterator, Container, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from pydantic_ai import RunContext
@@ -49,7 +49,7 @@ from quorate.hosts.ai.events import (
     TextDelta,
     ThinkingDelta,
 )
-from quorate.hosts.ai.stored_events import Stored, fitting_args, for_page, stored
+from quorate.hosts.ai.stored_events import Stored, bounded_args, for_page, stored
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.user_code.value_validation import encoded
 
@@ -59,27 +59,32 @@ REDACTING_HOOKS: Final = ("after_model_request", "wrap_model_request", "wrap_run
 """These can change the arguments of a call before its event is written."""
 
 
+def has_redacting_hooks(tools: Sequence[object]) -> bool:
+    """Return whether a capability among a chat's `tools` may change what the model has streamed."""
+    return any(
+        getattr(type(tool), hook, None) not in (None, getattr(AbstractCapability, hook))
+        for tool in tools
+        for hook in REDACTING_HOOKS
+    )
+
+
 class Reporter(AbstractCapability[Any]):
     """The capability that reports one answer. Create it in the body of the answer's run.
 
     Args:
         tools: The chat's `tools`. If a hook among them may redact arguments, none are streamed.
-        earlier_calls: The IDs of the conversation's tool calls.
+        exchanges: The stored form of the earlier exchanges.
     """
 
-    def __init__(self, tools: Sequence[object], earlier_calls: Container[str]) -> None:
+    def __init__(self, tools: Sequence[object], exchanges: Sequence[str]) -> None:
         run = current_run.get()
         self._channel = None if run is None else run.events()
         self._request = ModelRequestParameters()
-        self._earlier_calls = earlier_calls
+        self._exchanges = exchanges
         self._counts = Counter[str]()
         self._visibility: dict[str, str | None] = {}
         """The `ui_visibility` of each call."""
-        self._streams_args = all(
-            getattr(type(tool), hook, None) in (None, getattr(AbstractCapability, hook))
-            for tool in tools
-            for hook in REDACTING_HOOKS
-        )
+        self._streams_args = not has_redacting_hooks(tools)
 
     def get_ordering(self) -> CapabilityOrdering:
         return CapabilityOrdering(position="outermost")  # to see events after all other hooks
@@ -115,11 +120,11 @@ class Reporter(AbstractCapability[Any]):
 
     def on_asked(self, ctx: RunContext[Any], call_id: str, tool: str, args: Stored) -> None:
         """Report that a call waits for approval."""
-        self._report(ctx, [stored(ApprovalRequest(call_id, tool, *fitting_args(args)))])
+        self._report(ctx, [stored(ApprovalRequest(call_id, tool, *bounded_args(args)))])
 
     def on_decided(self, ctx: RunContext[Any], decision: ApprovalDecision) -> None:
         """Report the decision on a call."""
-        args, truncated = (None, False) if decision.args is None else fitting_args(decision.args)
+        args, truncated = (None, False) if decision.args is None else bounded_args(decision.args)
         self._report(ctx, [{**stored(decision), "args": args, "truncated": truncated}])
 
     def on_answered(self, response: ModelResponse) -> None:
@@ -142,7 +147,9 @@ class Reporter(AbstractCapability[Any]):
         return stored_events.call_events(part, **self._reuse_of(part.tool_call_id))
 
     def _reuse_of(self, call_id: str) -> Stored:
-        return {"reused": True} if call_id in self._earlier_calls else {}
+        # A page may also show calls that only an exchange's view has.
+        text = f'call_id":{to_json(call_id).decode()}'
+        return {"reused": True} if any(text in exchange for exchange in self._exchanges) else {}
 
     def _result(self, part: BaseToolReturnPart[Any]) -> Iterator[Stored]:
         return stored_events.result_events(part, self._visibility.get(part.tool_call_id))

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from hashlib import blake2b
 from itertools import pairwise
-from typing import Final
+from typing import Any, Final
 
 from pydantic_ai.messages import ModelMessage, UserPromptPart
 
@@ -20,9 +20,11 @@ from quorate.hosts.ai import files
 
 RUN: Final = "quorate.run"
 RETRIED: Final = "quorate.retried"
-VIEW: Final = "quorate.view"
 MESSAGE: Final = "quorate.message"
 """Keys in the metadata of a question's message, which every release stores and exports."""
+PRIVATE: Final = "__pydantic_ai__"
+"""The key of the metadata that Pydantic AI's adapters, and so earlier releases, send to no page."""
+VIEW: Final = "quorate.view"
 
 
 def digest(*values: object) -> str:
@@ -45,6 +47,17 @@ def with_run(
     if page_message is not None:
         metadata[MESSAGE] = page_message
     return [replace(messages[0], metadata=metadata), *messages[1:]]
+
+
+def view_in(message: ModelMessage) -> Any:
+    """Return the view that the first message of an exchange holds: see `answer_view.py`."""
+    return (message.metadata or {}).get(PRIVATE, {}).get(VIEW)
+
+
+def set_view(message: ModelMessage, view: object) -> ModelMessage:
+    """Return a message with another view."""
+    metadata = message.metadata or {}
+    return replace(message, metadata=metadata | {PRIVATE: metadata.get(PRIVATE, {}) | {VIEW: view}})
 
 
 def prompt_in(message: ModelMessage) -> UserPromptPart | None:

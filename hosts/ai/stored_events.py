@@ -23,6 +23,7 @@ from pydantic_core import to_json
 
 from quorate.hosts.ai import files
 from quorate.hosts.ai.events import PAGE, ChatEvent, TextDelta, ToolCall, ToolResult
+from quorate.hosts.ai.question_ids import PRIVATE
 from quorate.hosts.user_code.value_validation import encoded
 
 VALUE_BYTES_MAX: Final = 64 * 1024
@@ -48,8 +49,8 @@ def for_page(kind: str, part: str = "", /, **fields: object) -> Stored:
 def call_events(part: BaseToolCallPart[Any], **page: object) -> Iterator[Stored]:
     """Yield the event of a call, with these fields for a page, unless the call is private."""
     if part.ui_visibility != "private":
-        args, truncated = fitting_args(part.args_as_dict())
-        page |= _whole(args=part.args_as_dict()) if truncated else {}
+        args, truncated = bounded_args(part.args_as_dict())
+        page |= _page_fields(args=part.args_as_dict()) if truncated else {}
         if isinstance(part, NativeToolCallPart):
             page["native"] = True
         yield _with_page(ToolCall(part.tool_call_id, part.tool_name, args, truncated), page)
@@ -66,12 +67,12 @@ def result_events(part: BaseToolReturnPart[Any], call_visibility: str | None) ->
         value = REDACTED
         if any(key in getattr(metadata, "keys", tuple)() for key in MCP_RESULT_KEYS):
             metadata = None
-    content, truncated = fitting(value)
-    page = _whole(content=value) if truncated else {}
+    content, truncated = bounded(value)
+    page = _page_fields(content=value) if truncated else {}
     if metadata:  # it may hold sources and data parts
-        page = _whole(**page, metadata=metadata) or page
+        page = _page_fields(**page, metadata=metadata) or page
     if truncated and part.files:  # the start of their base64 would be of no use
-        content, _ = fitting(files.shown([part.model_response_str(), *part.files]))
+        content, _ = bounded(files.shown([part.model_response_str(), *part.files]))
     result = ToolResult(part.tool_call_id, part.tool_name, content, part.outcome, truncated)
     yield _with_page(result, page)
 
@@ -80,7 +81,7 @@ def file_events(content: Any, name: str = "") -> Iterator[Stored]:
     """Yield an event for each file that the model or a tool has produced."""
     for item in content if type(content) in (list, tuple) else [content]:
         if isinstance(item, BinaryContent):
-            event = for_page("file", name, **_whole(url=item.data_uri))
+            event = for_page("file", name, **_page_fields(url=item.data_uri))
             event[PAGE]["description"] = files.shown(item)
             yield event
 
@@ -91,27 +92,29 @@ def ending_events(part: object, name: str) -> Iterator[Stored]:
         yield from file_events(part.content, name)
     elif isinstance(part, TextPart) and part.citations:
         details = {"provider_name": part.provider_name, "provider_details": part.provider_details}
-        yield for_page("citations", name, **_whole(details={"citations": part.citations} | details))
+        yield for_page(
+            "citations", name, **_page_fields(details={"citations": part.citations} | details)
+        )
 
 
 def metadata_event(response: ModelResponse) -> Stored:
     """Return the metadata of an answer's message, in the form of Pydantic AI's adapters."""
     metadata = {**(response.metadata or {}), "pydantic_ai": {"timestamp": response.timestamp}}
-    metadata.pop("__pydantic_ai__", None)
-    return for_page("metadata", **_whole(metadata=metadata))
+    metadata.pop(PRIVATE, None)
+    return for_page("metadata", **_page_fields(metadata=metadata))
 
 
 def _with_page(event: ChatEvent, page: Stored) -> Stored:
     return stored(event) | {PAGE: page} if page else stored(event)
 
 
-def _whole(**fields: object) -> Stored:
+def _page_fields(**fields: object) -> Stored:
     """Return the fields as JSON data, or none if they are too large for a page."""
-    plain, truncated = fitting(fields, PAGE_BYTES_MAX)
+    plain, truncated = bounded(fields, PAGE_BYTES_MAX)
     return {} if truncated else plain
 
 
-def fitting(value: object, bytes_max: int = VALUE_BYTES_MAX) -> tuple[Any, bool]:
+def bounded(value: object, bytes_max: int = VALUE_BYTES_MAX) -> tuple[Any, bool]:
     """Return the value as JSON data, or the start of its text and True. It never fails."""
     try:
         data = to_json(value, bytes_mode="base64", inf_nan_mode="null", serialize_unknown=True)
@@ -125,7 +128,7 @@ def fitting(value: object, bytes_max: int = VALUE_BYTES_MAX) -> tuple[Any, bool]
     return start.decode(errors="ignore"), True
 
 
-def fitting_args(args: Stored, bytes_max: int = VALUE_BYTES_MAX) -> tuple[Stored, bool]:
-    """Like `fitting`, for the arguments of a call, which stay a dictionary."""
-    plain, truncated = fitting(args, bytes_max)
+def bounded_args(args: Stored, bytes_max: int = VALUE_BYTES_MAX) -> tuple[Stored, bool]:
+    """Like `bounded`, for the arguments of a call, which stay a dictionary."""
+    plain, truncated = bounded(args, bytes_max)
     return {"args": plain} if truncated else plain, truncated

@@ -13,7 +13,7 @@ from copy import deepcopy
 from itertools import pairwise
 from typing import Any, Final
 
-from pydantic_core import to_json
+from pydantic_core import from_json, to_json
 
 from quorate.core.errors import LimitExceeded, NotFound, Refused, UsageError
 from quorate.hosts.agents.runs.rows import OVER
@@ -30,6 +30,8 @@ STALE: Final = "this question has been answered or removed: load the conversatio
 BEHIND: Final = "the conversation has newer messages: load it again"
 MESSAGE_BYTES_MAX: Final = 64 * 1024
 """For what a page's message has besides its texts and files, such as its metadata."""
+SPARE_LEVELS: Final = 100
+"""A message is stored inside an exchange, and Pydantic parses JSON only to a depth of 200."""
 STOP_WAIT_S: Final = 10.0
 QUEUE_POLL_S: Final = 0.05
 QUEUE_POLLS_MAX: Final = 40
@@ -119,7 +121,7 @@ async def answer_run(
             raise Refused(STALE)
     elif current and (is_last or not run_id or run_id.startswith(prefix)):
         return current
-    if run_id and await _is_behind(chat, posted, is_last=is_last):
+    if run_id and await _is_behind(chat, posted, is_last=is_last and is_same):
         raise Refused(BEHIND)
 
     more = await options()
@@ -134,15 +136,21 @@ async def answer_run(
 
 async def _keep_message(chat: Chat, run: str, message: Json, protocol: type[Protocol]) -> None:
     """Give the chat all of the page's message that the question itself does not carry."""
-    outline = deepcopy(message)
-    for slot in protocol.slots(outline):
-        slot.owner[slot.key] = None
-    if len(to_json(outline)) > MESSAGE_BYTES_MAX:
-        log.warning("chat %r keeps only the text and files of a large message", chat.name)
-        outline = {"id": message["id"][: MESSAGE_BYTES_MAX // 8]}
+    try:
+        outline = deepcopy(message)
+        for slot in protocol.slots(outline):
+            slot.owner[slot.key] = None
+        data = to_json(outline, inf_nan_mode="null")
+        from_json(b"[" * SPARE_LEVELS + data + b"]" * SPARE_LEVELS)
+    except (ValueError, RecursionError):
+        data = b""
+    if not 0 < len(data) <= MESSAGE_BYTES_MAX:
+        log.warning("chat %r cannot keep the metadata of a message: it is too large", chat.name)
+        id_ = message["id"][: MESSAGE_BYTES_MAX // 8]
+        data = to_json({"id": id_ if id_.isprintable() else ""})
     # A host of an earlier release lacks the method, and a full chat makes room only for an answer.
     with suppress(UsageError, LimitExceeded):
-        await chat.keep_page_message(run, to_json(outline, inf_nan_mode="null").decode())
+        await chat.keep_page_message(run, data.decode())
 
 
 async def _shows_edit(chat: Chat, posted: ChatPost, protocol: type[Protocol]) -> bool:

@@ -94,6 +94,8 @@ class Renderer:
     async def render(self, event: Stored) -> None:
         """Render an event in the form that `PageBudget.shown` returns."""
         kind, call_id = event["kind"], event.get("call_id", "")
+        if kind == "mark":  # the answer may yet be retried
+            return
         request = event.get("part", "").partition(".")[0] or self._request
         is_next_call = kind == "tool_call" and not self.calls and self._last_kind == "tool_result"
         if request != self._request or is_next_call or kind == "ending" or not self.steps:

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from quorate.hosts.ai.answer_view import PageBudget, ending_event, output_events
+from quorate.hosts.ai.partial_answer import FAILED, STOPPED
 from quorate.hosts.ai.stored_events import Stored
 from quorate.hosts.ai.values import Approval, Reply
 from quorate.hosts.ai.web.protocol import Json, Protocol
@@ -33,6 +34,8 @@ class Writer:
         """The stored events that have not been retracted."""
         self._budget = PageBudget()
         self._sent = 0
+        self._mark = ""
+        """How the stored exchange says that the answer has ended, if the last event tells."""
         self._has_dropped_thinking = False
         self.renderer = Renderer(new_protocol(), run)
 
@@ -62,7 +65,9 @@ class Writer:
         if isinstance(piece, TakenBack):
             return await self._retract(piece.pieces)
         self._pieces.append(piece)
-        await self.renderer.render(self._budget.shown(piece))
+        event = self._budget.shown(piece)
+        self._mark = event["description"] if event["kind"] == "mark" else ""
+        await self.renderer.render(event)
         return await self._corrected(is_last=False)
 
     async def _corrected(self, *, is_last: bool = True) -> list[str]:
@@ -134,7 +139,7 @@ class Writer:
         """
         renderer, stream = self.renderer, self.renderer.protocol.stream
         if has_ended:
-            await renderer.render(ending_event(is_stopped=text is None))
+            await renderer.render(ending_event(self._mark or (FAILED if text else STOPPED)))
         await renderer.close()
         frames = await self._corrected() if has_ended else []
         if text is None:

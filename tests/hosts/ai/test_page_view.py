@@ -10,7 +10,7 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from quorate import ai
 from quorate.hosts.ai import answer_view, event_writer
-from quorate.hosts.ai.question_ids import VIEW
+from quorate.hosts.ai.question_ids import PRIVATE, VIEW
 from quorate.hosts.ai.web.vercel import Vercel as VercelProtocol
 from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
@@ -78,7 +78,7 @@ async def test_a_view_does_not_repeat_the_values_of_its_exchange():
         a = browser()
         await a.post(a.body(a.message("rows 600")))
         (entry,) = [entry async for entry in chat.export()]
-        assert len(json.dumps(json.loads(entry["exchange"])[0]["metadata"][VIEW])) < 1000
+        assert len(json.dumps(json.loads(entry["exchange"])[0]["metadata"][PRIVATE][VIEW])) < 1000
         copy = await chat.fork("copy")
         assert await browser("c", copy.name).history() == await a.history()
         await chat.cut(1)
@@ -166,3 +166,59 @@ def test_injected_bug_arguments_stream_past_a_hook(monkeypatch):
     monkeypatch.setattr(event_writer, "REDACTING_HOOKS", ())
     with pytest.raises(AssertionError, match="they were shown"):
         run_test(test_arguments_that_a_hook_redacts_are_not_streamed)
+
+
+async def test_text_that_a_hook_redacts_is_not_kept():
+    class Scrub(AbstractCapability):
+        async def after_model_request(self, ctx, *, request_context, response):
+            response.parts[0].content = "***"
+            return response
+
+    class Careful(Clerk):
+        tools = (Scrub(),)
+
+    async with served(Vercel, Careful) as (_, chat, browser):
+        await chat.say("hi")
+        kept = str([await browser().history(), [entry async for entry in chat.export()]])
+        assert "***" in kept and "plain answer" not in kept
+
+
+async def test_large_results_clip_no_question_and_hold_up_no_later_call():
+    async def respond(messages, info):
+        if len(messages) == 1:
+            yield {
+                n: DeltaToolCall("rows", f'{{"count": {c}}}') for n, c in enumerate([7900, 3000])
+            }
+        elif len(messages) == 3:
+            yield {0: DeltaToolCall("note", json.dumps({"text": "n" * 20_000}))}
+        else:
+            yield {0: DeltaToolCall("final_result", json.dumps({"response": ["o" * 20_000]}))}
+
+    async def note(text: str) -> None:
+        pass
+
+    class Busy(ai.Chat):
+        model = FunctionModel(stream_function=respond)
+        tools = (rows, note)
+        ask_first = ("note",)
+        output = list[str]
+
+    async with served(Vercel, Busy) as (_, chat, browser):
+        a = browser()
+        question = a.message("q" * 40_000)
+        (ask,) = a.approvals(await a.post(a.body(question)))
+        frames = await a.post(a.body(question, decide=[(ask, {"approved": True})]))
+        stored_question, answer = await a.history()
+        assert stored_question == question and (await chat.history())[0].text == "q" * 40_000
+        (output,) = (part["data"] for part in answer["parts"] if "data" in part)
+        assert output == ["o" * 20_000] and "o" * 20_000 in str(frames)
+
+
+@pytest.mark.parametrize("metadata", ["[" * 230 + "]" * 230, "[" * 600 + "]" * 600, '"\\ud83d"'])
+async def test_metadata_that_cannot_be_stored_damages_no_chat(metadata):
+    async with served(Vercel, Clerk) as (_, _, browser):
+        a = browser()
+        body = json.dumps(a.body(a.message("rows 1") | {"metadata": "M"})).replace('"M"', metadata)
+        headers = {"content-type": "application/json"}
+        assert "plain answer" in (await a.http.post("/", content=body, headers=headers)).text
+        assert (await a.history())[0]["id"] == "m1"

@@ -37,6 +37,8 @@ async def test_regenerate_without_a_message_id_means_the_last_answer():
         await phone.post(phone.body(phone.message("b", "m2")))
         assert await is_refused(laptop.replace(first, "regenerate", "1")), "it erased b"
         assert not await is_refused(phone.replace(phone.message("b", "m2"), "regenerate", "2"))
+        await phone.replace(phone.message("B", "m2"), "edit", "3")
+        assert await is_refused(laptop.replace(phone.message("b", "m2"), "regenerate", "4"))
         answer_id = (await phone.history())[1]["id"]
         await phone.post(
             phone.body(first) | {"trigger": "regenerate-message", "messageId": answer_id}
