@@ -82,6 +82,9 @@ class Reporter(AbstractCapability[Any]):
         self._request = ModelRequestParameters()
         self._exchanges = exchanges
         self._counts = Counter[str]()
+        self._is_replay = False
+        self._held: list[tuple[str, bytes]] = []
+        """Rejections of calls, until a replay goes on. Its code may only lack the tool for now."""
         self._visibility: dict[str, str | None] = {}
         """The `ui_visibility` of each call."""
         self._streams_args = not has_redacting_hooks(tools)
@@ -134,13 +137,19 @@ class Reporter(AbstractCapability[Any]):
             self._channel.add_once(f"{response.run_id}/metadata", encoded(event, "an event"))
 
     def _report(self, ctx: RunContext[Any], events: Iterable[Stored], call_id: str = "") -> None:
-        for event in events if self._channel is not None else ():
+        if self._channel is None:
+            return
+        for event in events:
             shown = event | event.get(PAGE, {})
             # Some models reuse the IDs of calls.
             name = f"{ctx.run_id}/{ctx.run_step}/{shown['kind']}/{call_id or shown['call_id']}"
             self._counts[name] += 1
-            assert self._channel is not None
-            self._channel.add_once(f"{name}/{self._counts[name]}", encoded(event, "an event"))
+            name, piece = f"{name}/{self._counts[name]}", encoded(event, "an event")
+            self._is_replay |= bool(self._channel.of(name))
+            if self._is_replay and shown.get("outcome") == "retried":
+                self._held.append((name, piece))
+            else:
+                self._channel.add_once(name, piece)
 
     def _call(self, part: BaseToolCallPart[Any]) -> Iterator[Stored]:
         self._visibility[part.tool_call_id] = part.ui_visibility
@@ -169,6 +178,9 @@ class Reporter(AbstractCapability[Any]):
             async for event in stream:
                 yield event
             return
+        while self._held:
+            self._channel.add_once(*self._held.pop(0))
+        self._is_replay = False
         voice = StepOutput(self._channel, request_id.get())
         blocks: dict[int, Stored] = {}
         request = request_id.get().rpartition("/")[2]  # its number, from the step's name

@@ -4,7 +4,7 @@ import asyncio
 import json
 
 import pytest
-from pydantic_ai import BinaryContent
+from pydantic_ai import BinaryContent, Tool
 from pydantic_ai.capabilities import AbstractCapability
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
@@ -16,7 +16,7 @@ from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, pay
-from tests.hosts.ai.web_support import served
+from tests.hosts.ai.web_support import Parrot, served
 
 both_protocols = pytest.mark.parametrize("kind", [Vercel, AgUi])
 
@@ -222,3 +222,24 @@ async def test_metadata_that_cannot_be_stored_damages_no_chat(metadata):
         headers = {"content-type": "application/json"}
         assert "plain answer" in (await a.http.post("/", content=body, headers=headers)).text
         assert (await a.history())[0]["id"] == "m1"
+
+
+async def test_a_replay_without_a_tool_leaves_no_result_of_it(monkeypatch):
+    class Asking(Parrot):
+        ask_first = ()
+        tools = (Tool(pay, requires_approval=True),)
+
+    async with served(Vercel, Asking) as (cluster, chat, browser):
+        a = browser()
+        question = a.message('call pay {"cents": 1}')
+        (ask,) = a.approvals(await a.post(a.body(question)))
+        for host, tools in (("c", (rows,)), ("a", Asking.tools)):
+            monkeypatch.setattr(Asking, "tools", tools)
+            await cluster.hosts["a"].agents.move(chat.name, host)
+            if host == "c":
+                await chat.approve((await chat.approvals())[0].call_id)
+                await pause(5)
+                await pause(5)
+        await a.post(a.body(question, decide=[(ask, {"approved": True})]))
+        call = (await a.history())[1]["parts"][1]
+        assert (call["state"], call["output"]) == ("output-available", "receipt-1")
