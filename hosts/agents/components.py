@@ -244,6 +244,7 @@ class AgentComponents:
             context,
             self.bindings,
             self.hosts,
+            self.activations,
             move=lambda name, to: self.migration.move(name, to, interrupts=False),
             probe=context.probe or nothing_measured,
         )
@@ -266,6 +267,7 @@ class AgentComponents:
             move=self.migration.move,
             running_steps=self.local_runs.gate.running,
         )
+        self.activations.gates.append(self.drain.check)
         self.code_search = CodeSearch(context, self, self.placement, self.migration)
         self.minority = Minority(context, self)
 

@@ -198,6 +198,9 @@ class AgentEngine:
             parts.reminders.on_applied(changes)
         if changes or message_keys:
             parts.durable_messages.on_applied(changes, message_keys)
+        if parts.placement.failover.backlogs:  # these agents are no longer dormant
+            names = [key.partition("*")[0] for key in (*message_keys, *effects.agent_runs)]
+            parts.placement.failover.want([*names, *(down.watcher for down in downs)])
         parts.run_index.on_applied()
         parts.admissions.on_applied()
         if changes or effects.agent_runs:
@@ -352,6 +355,7 @@ class AgentEngine:
             parts.placement,
             parts.activations.crashes,
             parts.code_search,
+            parts.drain,
             *(parts.states, parts.migration, parts.migration_target, parts.anonymous),
         ):
             part.stop()
@@ -363,6 +367,8 @@ class AgentEngine:
             await parts.restarts.hand_back(self.live.values())
             parts.local_runs.stop()  # or the runs would reactivate their agents
             waiting = [name for name, agent in self.live.items() if agent.mailbox.parked]
+            if parts.drain.leaves_dormant:  # their messages are sent back in the same way
+                waiting += [agent.name for agent in self._group.machine.agents(limit=1)]
             await parts.activations.close()
             await parts.activations.crashes.close()
             await parts.lease.give_up(self._revoke_s())
@@ -383,6 +389,7 @@ class AgentEngine:
             parts.migration,
             parts.migration_target,
             parts.code_search,
+            parts.drain,
             parts.placement,
             parts.activations.crashes,
             *(parts.local_runs, parts.run_collector, parts.schedules, parts.revival),

@@ -82,7 +82,8 @@ class AgentShutdown:
         if not self.parts.lease.lease or self._why_agents_stay():
             return
         self.parts.lease.is_leaving = True
-        drain = start_task(self.context.loop, self.parts.drain.run(self._now() + timeout_s))
+        work = self.parts.drain.run(self._now() + timeout_s, is_leaving=True)
+        drain = start_task(self.context.loop, work)
         why = ""
         try:
             while not drain.done() and not (why := self._why_agents_stay()):
@@ -100,6 +101,8 @@ class AgentShutdown:
         if self._remaining() and not isinstance(end, int):
             cause = why if isinstance(end, asyncio.CancelledError) else end
             self.context.on_problem(f"not all agents could be moved: {cause}")
+        elif self._remaining() and self.parts.drain.stranded:
+            self.context.on_problem("not all agents could be moved: no other host can run them")
 
     def move_early(self, timeout_s: float) -> None:
         """Begin to move the agents while the program still runs, unless it needs this host."""
@@ -123,6 +126,7 @@ class AgentShutdown:
     def stay(self) -> None:
         """Take agents again after `move`."""
         self.parts.lease.is_leaving = False
+        self.parts.drain.leaves_dormant = False
         self.parts.lease.tell_soon()
 
     def _why_agents_stay(self) -> str:

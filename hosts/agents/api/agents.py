@@ -38,7 +38,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import DEFAULT_LIMIT, LocalPages, Page, cut, following
+from quorate.core.pagination import DEFAULT_LIMIT, Page, cut, following
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import UNTYPED, TypeForm, V
@@ -962,6 +962,7 @@ class Agents(PublicApi):
         If the host does not confirm the record, the record may be stale, so this host catches up
         and asks again. Raises `AgentNotFound`, `Unavailable`.
         """
+        await self._directory.wait_placed([name], (self._now() + until) / 2)
         record = self._directory.lookup(name)
         shown: dict[str, Any] | None = None
         if record is not None and self._directory.runs(record):
@@ -1032,20 +1033,17 @@ class Agents(PublicApi):
         def catch_up() -> Awaitable[None]:
             return self._remote.catch_up(self._until(None))
 
-        if wanted.is_empty:
-            return AgentPages(read, catch_up, after, limit=limit, method="agents.list")
+        scan = partial(self._read_placed, read)
+        read_async = scan if wanted.is_empty else partial(listing.fill, scan, limit)
+        return AgentPages(read, catch_up, after, read_async, limit=limit, method="agents.list")
 
-        async def scan(after: str) -> Page[AgentInfo]:
-            return read(after)
-
-        return LocalPages(
-            read,
-            catch_up,
-            after,
-            partial(listing.fill, scan, limit),
-            limit=limit,
-            method="agents.list",
-        )
+    async def _read_placed(
+        self, read: Callable[[str], Page[AgentInfo]], after: str
+    ) -> Page[AgentInfo]:
+        """Read a page, once its dormant agents of a host that has gone have a new host."""
+        page = read(after)
+        names = [agent.name for agent in page if agent.status == "recovering"]
+        return read(after) if await self._directory.wait_placed(names, self._until(None)) else page
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._location(record)

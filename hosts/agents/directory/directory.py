@@ -21,6 +21,10 @@ from quorate.hosts.model.former_names import is_script_alias
 
 CACHED_RECORDS_MAX: Final = 32_768
 ENDED_RECORDS_MAX: Final = 1024
+BATCH_AGENTS: Final = 256
+"""The number of agents that the leader binds at once. With more on a lease, their order matters."""
+WANTED: Final = "agent.wanted"
+PLACEMENT_WAIT_S: Final = 2.0
 
 Change = tuple[str, AgentRecord | None, str]
 """(name, current record, reason)"""
@@ -51,6 +55,7 @@ class Directory:
         self._cache: dict[str, AgentRecord] = {}
         self._ended: dict[str, AgentRecord] = {}
         self._waiters: dict[str, list[asyncio.Future[None]]] = {}
+        self._wanted: list[str] = []
         self._misses = 0
 
     # --- lookups ----------------------------------------------------------------------------------
@@ -195,6 +200,8 @@ class Directory:
         left_s = until - self._group.clock.monotonic()
         if left_s <= 0:
             return False
+        if self.is_in_backlog(name):
+            self._want(name)
         waiter = self._loop.create_future()
         waiters = self._waiters.setdefault(name, [])
         waiters.append(waiter)
@@ -207,6 +214,40 @@ class Directory:
                 waiters.remove(waiter)
             if not waiters and self._waiters.get(name) is waiters:
                 del self._waiters[name]
+
+    # --- agents whose host has gone ---------------------------------------------------------------
+
+    def is_in_backlog(self, name: str) -> bool:
+        """Return whether an agent is one of many that the leader has yet to place again."""
+        record, machine = self.peek(name), self._group.machine
+        if record is None or not record.lease or self.runs(record) or record.status == "failed":
+            return False
+        is_ended = machine.lease(record.lease) is None
+        return is_ended and machine.agents_on_count(record.lease) > BATCH_AGENTS
+
+    def _want(self, name: str) -> None:
+        """Ask the leader to place an agent next. Whoever waits for it asks again."""
+        if not self._wanted:
+            self._group.scheduler.call_soon(self._send_wanted)
+        self._wanted.append(name)
+
+    def _send_wanted(self) -> None:
+        names, self._wanted = self._wanted, []
+        if leader := self._group.leader:
+            for at in range(0, len(names), BATCH_AGENTS):
+                self._group.requests.notify(leader, WANTED, names[at : at + BATCH_AGENTS])
+
+    async def wait_placed(self, names: Iterable[str], until: float) -> bool:
+        """Have those agents placed now that are in a backlog. Return whether there were any."""
+        backlog = [name for name in names if self.is_in_backlog(name)]
+        for name in backlog:
+            self._want(name)
+        for name in backlog:
+            limit = min(until, self._group.clock.monotonic() + PLACEMENT_WAIT_S)
+            while self.is_in_backlog(name):
+                if not await self.wait(name, limit):
+                    return True
+        return bool(backlog)
 
     def statistics(self) -> dict[str, object]:
         return {

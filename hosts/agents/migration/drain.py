@@ -3,27 +3,34 @@
 The host first stops accepting placements. Each agent then moves to the host that placement chooses.
 An agent with a running step or an open stream may finish it first, without delaying the others. A
 drain retries until its deadline, because other hosts may gain capacity.
+
+The agents in memory go first. A host that is about to give up its lease leaves the others to the
+leader if they are many. It activates none of those again, and moves one when it is needed.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Container, Coroutine, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.errors import QuorateError, Timeout
+from quorate.core.errors import Fenced, QuorateError, Timeout
+from quorate.core.group.task_set import TaskSet
 from quorate.core.tasks import start_task
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.components import AgentComponents
     from quorate.hosts.agents.placement.candidates import Candidates
     from quorate.hosts.model.context import AgentContext
 
 AT_ONCE_MOVES: Final = 32
 MOVE_TIMEOUT_S: Final = 10.0
 AGAIN_S: Final = 0.1
-PAGE_AGENTS: Final = 10_000
+PAGE_AGENTS: Final = 256
+DORMANT_S: Final = 1.0
+"""How long a host that leaves goes on to move agents that are not in memory."""
 
 
 class Move(Protocol):
@@ -39,7 +46,7 @@ class Drain:
     """Drains one host."""
 
     context: AgentContext
-    parts: AgentParts
+    parts: AgentComponents
     candidates: Candidates
     move: Move
     running_steps: Container[str]
@@ -50,31 +57,72 @@ class Drain:
         self._now = self.context.group.clock.monotonic
         self.stranded: set[str] = set()
         """The agents for which the present drain has found no other host."""
+        self.leaves_dormant = False
+        """Whether the last drain has left agents to the leader."""
+        self._needed: set[str] = set()
+        """Those that were needed since, and are moving."""
+        self._tasks = TaskSet(self._group.own_loop, "move")
 
-    async def run(self, until: float) -> int:
+    def check(self, name: str) -> None:
+        """Move an agent that was left to the leader, and raise `Fenced` for its activation."""
+        if self.leaves_dormant and name not in self.stranded:
+            if name not in self._needed:
+                self._needed.add(name)
+                self._tasks.spawn(self._move_needed(name))
+            raise Fenced(f"agent {name!r} is moving, and will be activated on its new host")
+
+    async def _move_needed(self, name: str) -> None:
+        try:
+            await self._move_one(name, self._now() + MOVE_TIMEOUT_S, MOVE_TIMEOUT_S)
+        finally:
+            self._needed.remove(name)
+
+    def stop(self) -> None:
+        self.leaves_dormant = False
+        self._tasks.cancel()
+
+    async def wait_stopped(self) -> None:
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def run(self, until: float, *, is_leaving: bool = False) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
+        dormant_s = 0 if self.leaves_dormant else DORMANT_S if is_leaving else math.inf
         self.stranded.clear()
         await self.parts.lease.tell(max(0.1, until - self._now()))
         busy: dict[str, asyncio.Task[tuple[int, str]]] = {}
         """Agents that leave when their steps, streams and shared turns have ended."""
         try:
-            moved = await self._move_all(until, busy)
+            moved = await self._move_all(until, busy, self._now() + dormant_s)
             return moved + sum([count for count, _ in await asyncio.gather(*busy.values())])
         finally:
             for task in busy.values():
                 task.cancel()
 
-    async def _move_all(self, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]) -> int:
+    async def _move_all(
+        self, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]], dormant_until: float
+    ) -> int:
+        machine, lease = self._group.machine, self.parts.lease
         moved = 0
-        problem = ""
-        while records := self._group.machine.agents_on(self.parts.lease.lease, limit=PAGE_AGENTS):
+        problem = after = ""
+        while remaining := machine.agents_on_count(lease.lease):
             if self._now() >= until:
                 raise Timeout(
-                    f"{len(records)} agents are still on host {self.context.host_id!r}: "
+                    f"{remaining} agents are still on host {self.context.host_id!r}: "
                     f"{problem or 'the deadline passed'}"
                 )
-            self.stranded &= {record.name for record in records}
-            names = [record.name for record in records if record.name not in busy]
+            self.stranded = set(filter(self._is_here, self.stranded))
+            with_streams = (name for name, _ in self.parts.streams.kept)
+            in_use = list(filter(self._is_here, (*self.parts.activations.live, *with_streams)))
+            page: list[str] = []
+            if self._now() < dormant_until or remaining <= PAGE_AGENTS:
+                records = machine.agents_on(lease.lease, after=after, limit=PAGE_AGENTS)
+                page = [record.name for record in records]
+                after = page[-1] if len(page) == PAGE_AGENTS else ""
+            else:
+                self.leaves_dormant = True
+                if self.stranded.issuperset(in_use):
+                    break
+            names = [name for name in dict.fromkeys([*in_use, *page]) if name not in busy]
             idle = [name for name in names if not self._move_if_busy(name, until, busy)]
             # An agent may become busy while those before it move.
             waiting = (name for name in idle if not self._move_if_busy(name, until, busy))
@@ -86,9 +134,13 @@ class Drain:
             results += [busy.pop(name).result() for name in ended]
             moved += sum(count for count, _ in results)
             problem = next((text for _, text in results if text), problem)
-            if not any(count for count, _ in results):
+            if not (after and page) and not any(count for count, _ in results):
                 await asyncio.sleep(AGAIN_S)
         return moved
+
+    def _is_here(self, name: str) -> bool:
+        record = self._group.machine.agent(name)
+        return record is not None and self.parts.lease.covers(record)
 
     def _move_if_busy(
         self, name: str, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]

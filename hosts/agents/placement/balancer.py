@@ -3,14 +3,17 @@
 The balancer checks every `EVERY_S`. It does nothing while an agent is unplaced, while the set of
 hosts changes, or while its own moves are running. A failed move is not retried for a while. A host
 that was overloaded receives no agents until it has had time to cool down.
+
+With many agents, most may be dormant, and their numbers then say nothing about the work. The
+balancer therefore first evens out the agents that are in use, which it asks their hosts for.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.clock import NO_TIMER
@@ -30,6 +33,12 @@ from quorate.hosts.agents.placement.rebalance_plan import (
 )
 from quorate.hosts.agents.placement.selection import HostPool
 
+if TYPE_CHECKING:
+    from quorate.core.group.rpc import Reply
+    from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.placement.failover import FailoverPlacer
+
 EVERY_S: Final = 2.0
 CALM_S: Final = 10.0
 """How long the hosts and the leader must have been stable."""
@@ -42,6 +51,11 @@ LEFT_ALONE_S: Final = 60.0
 SAMPLE_AGENTS: Final = 256
 """The number of a host's agents that one step considers. The next step continues after them."""
 SAMPLE_RUNS: Final = 16
+IN_USE: Final = "agent.in_use"
+IN_USE_S: Final = 30.0
+"""An agent is in use for this long after a turn."""
+IN_USE_AGENTS_MIN: Final = 8
+"""With fewer in use for each host, their numbers differ by chance."""
 
 MoveAgent = Callable[[str, str], Awaitable[Any]]
 """Moves an agent (name) to a host without interrupting its work; raises `QuorateError`."""
@@ -49,15 +63,14 @@ MoveAgent = Callable[[str, str], Awaitable[Any]]
 
 @dataclass(eq=False, repr=False)
 class Balancer:
-    """Schedules and executes rebalancing moves. `is_quiet()` tells whether every agent is
-    placed.
-    """
+    """Schedules and executes rebalancing moves."""
 
     group: Group
     candidates: Candidates
+    failover: FailoverPlacer
+    live: Mapping[str, Activation]
     _: KW_ONLY
     move: MoveAgent
-    is_quiet: Callable[[], bool]
 
     def __post_init__(self) -> None:
         self._now = self.group.clock.monotonic
@@ -67,6 +80,7 @@ class Balancer:
         self._calm_since: float | None = None
         self._levelled: frozenset[str] = frozenset()
         """The hosts that gain or lose agents until they are nearly balanced."""
+        self._levelled_in_use: frozenset[str] = frozenset()
         self._hot: dict[str, int] = {}
         """Host -> the number of consecutive checks that found it overloaded."""
         self._cooling: dict[str, float] = {}
@@ -77,6 +91,7 @@ class Balancer:
         """Lease -> the last agent that was considered."""
         self._counts: dict[str, int] = dict.fromkeys(("looks", "moved", "failed"), 0)
         self._why: dict[str, int] = {}
+        self.group.requests.handle(IN_USE, self._on_in_use)
 
     # --- lifecycle --------------------------------------------------------------------------------
 
@@ -106,7 +121,7 @@ class Balancer:
         hosts = frozenset(
             (view.id, view.lease, view.draining) for view in self.candidates.pool().views
         )
-        if not self.group.leads or not self.is_quiet():
+        if not self.group.leads or not (self.failover.idle or self.failover.backlogs):
             self._calm_since = None
             return False
         now = self._now()
@@ -124,12 +139,36 @@ class Balancer:
         """Take the next step, if it is time for one."""
         if not self.calm or self._tasks:
             return
-        moves = self.step()
-        if moves:
+        hosts = self.candidates.pool().hosts
+        if self.group.machine.agents_count() > SAMPLE_AGENTS * len(hosts):
+            self._tasks.spawn(self._step_by_use())
+        elif not self.failover.backlogs and (moves := self.step()):
             self._tasks.spawn(self._go(moves))
 
-    def step(self) -> list[Move]:
-        """Return the moves to make now."""
+    def _on_in_use(self, peer: str, args: list[Any], reply: Reply) -> None:
+        since = self._now() - IN_USE_S
+        agents = self.live.values()
+        names = [
+            agent.name for agent in agents if agent.last_active > since and not agent.anonymous
+        ]
+        reply([len(names), self.group.rng.sample(names, min(len(names), SAMPLE_AGENTS))])
+
+    async def _step_by_use(self) -> None:
+        hosts = self.candidates.pool().hosts
+        asks = (self.group.requests.ask(host.id, IN_USE, [], EVERY_S) for host in hosts)
+        reports: list[Any] = await asyncio.gather(*asks, return_exceptions=True)
+        in_use = dict(zip((host.lease for host in hosts), reports, strict=True))
+        # A host may be unreachable, or of an earlier release.
+        is_known = not any(isinstance(report, BaseException) for report in reports)
+        if self.calm:
+            await self._go(self.step(in_use if is_known else {}))
+
+    def step(self, in_use: Mapping[int, tuple[int, list[str]]] | None = None) -> list[Move]:
+        """Return the moves to make now.
+
+        Args:
+            in_use: For each lease, the number of agents in use, and some of their names.
+        """
         self._counts["looks"] += 1
         pool, counts = self.candidates.snapshot()
         now = self._now()
@@ -137,18 +176,47 @@ class Balancer:
             for name in [name for name, until in kept.items() if until <= now]:
                 del kept[name]
         pool = self._patient(pool)
-        movable = self._movable(pool, counts)
+        if in_use and sum(n for n, _ in in_use.values()) >= IN_USE_AGENTS_MIN * len(pool.hosts):
+
+            def sample(lease: int) -> Iterable[AgentRecord]:
+                records = map(self.group.machine.agent, in_use.get(lease, (0, []))[1])
+                return (record for record in records if record and record.lease == lease)
+
+            used = counts.only({lease: count for lease, (count, _) in in_use.items()})
+            moves, self._levelled_in_use = self._moves(pool, used, self._levelled_in_use, sample)
+            if moves:
+                return moves
+        if self.failover.backlogs:  # it evens out the numbers by itself
+            return []
+        moves, self._levelled = self._moves(pool, counts, self._levelled, self._sample)
+        return moves
+
+    def _moves(
+        self,
+        pool: HostPool,
+        counts: Counts,
+        former: frozenset[str],
+        sample: Callable[[int], Iterable[AgentRecord]],
+    ) -> tuple[list[Move], frozenset[str]]:
+        """Return moves among a sample of each host's agents, and the hosts that are levelled."""
+        movable = {
+            host: [
+                MovableAgent(record.name, demand_of(record), self._is_idle(record.name))
+                for record in sample(pool.by_id[host].lease)
+                if record.status == "placed" and record.name not in self._left_alone
+            ]
+            for host in donors(pool, counts, former)
+        }
         moves = rebalance(
             pool,
             counts,
             movable,
             moves_max=MOVES_MAX,
-            former=self._levelled,
+            former=former,
             where=self.candidates.where,
             cooling=tuple(self._cooling),
         )
-        self._levelled = levelled(pool, counts, self._levelled)
-        return moves
+        return moves, levelled(pool, counts, former)
 
     def _patient(self, pool: HostPool) -> HostPool:
         """Return the pool without the load of hosts that have been overloaded only briefly."""
@@ -157,24 +225,12 @@ class Balancer:
         early = {host for host, checks in self._hot.items() if checks < HOT_CHECKS}
         return pool.without_load(early) if early else pool
 
-    def _movable(self, pool: HostPool, counts: Counts) -> Mapping[str, list[MovableAgent]]:
-        """Return a sample of the agents on each host that should lose some."""
-        found: dict[str, list[MovableAgent]] = {}
-        for host in donors(pool, counts, self._levelled):
-            lease = pool.by_id[host].lease
-            found[host] = [
-                MovableAgent(record.name, demand_of(record), self._is_idle(record.name))
-                for record in self._sample(lease)
-                if record.status == "placed" and record.name not in self._left_alone
-            ]
-        return found
-
     def _is_idle(self, name: str) -> bool:
         """Return whether the agent's first open runs, if it has any, all wait for a later time."""
         runs = self.group.machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=SAMPLE_RUNS)
         return all(codec.loads(run.value) > self.group.time.now_ms() for run in runs)
 
-    def _sample(self, lease: int) -> list[Any]:
+    def _sample(self, lease: int) -> list[AgentRecord]:
         machine = self.group.machine
         after = self._after.get(lease, "")
         page = machine.agents_on(lease, after=after, limit=SAMPLE_AGENTS)

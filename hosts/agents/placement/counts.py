@@ -60,6 +60,15 @@ class Counts:
         used = 0.0 if reserved is None else reserved.get(name, 0.0)
         return used + self.agents.get(lease, 0) if name == "slots" else used
 
+    def only(self, agents: Mapping[int, int]) -> Counts:
+        """Return a copy that has only so many agents on each lease. The others keep their slots."""
+        other = self.copy()
+        for lease, count in self.agents.items():
+            other.agents[lease] = agents.get(lease, 0)
+            reserved = other.reserved.setdefault(lease, {})
+            reserved["slots"] = reserved.get("slots", 0.0) + count - other.agents[lease]
+        return other
+
     def copy(self) -> Counts:
         """Return a copy for planning."""
         other = Counts(self.agents)

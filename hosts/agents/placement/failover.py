@@ -4,6 +4,9 @@ An agent is unplaced if its host's lease has ended, or if it was started without
 bound in batches to the hosts that `candidates` chooses. The Raft group rejects stale bindings, so a
 deposed leader does no harm.
 
+If a lease had more than one batch of agents, those that have work or are awaited go first. The
+dormant ones are the backlog, of which each pass places one batch.
+
 An agent for which no host has room is retried after relevant changes, and otherwise with a backoff
 from `BACKOFF_MIN_S` to `BACKOFF_MAX_S`. A new agent that is still unplaced at its deadline is
 stopped with the reason "no capacity".
@@ -13,26 +16,36 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    Collection,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+)
 from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Refused
 from quorate.core.group.agent_commands import Bindings
+from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
+from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS
 from quorate.core.retry import backoff_s
+from quorate.hosts.agents.directory.directory import BATCH_AGENTS, WANTED
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import explain
+from quorate.hosts.model.classes import Classes
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.failed_starts import is_lost_start
 from quorate.hosts.model.start_spec import spec_of
 
-BATCH_AGENTS: Final = 256
-"""The number of agents that are bound concurrently before yielding to the event loop."""
 QUEUE_AGENTS_MAX: Final = 16_384
 """The number of unplaced agents that one pass considers. The next pass continues after them."""
 BIND_TIMEOUT_S: Final = 5.0
@@ -52,6 +65,16 @@ NO_CAPACITY: Final = "no capacity"
 REASON_CHARS_MAX: Final = 300
 
 
+@dataclass
+class _Backlog:
+    """The progress with an ended lease that has many agents."""
+
+    busy: list[str]
+    """Its agents that are not dormant."""
+    after: str = ""
+    """The last dormant agent that was considered."""
+
+
 @dataclass(eq=False, repr=False)
 class FailoverPlacer:
     """The leader's placer."""
@@ -59,6 +82,7 @@ class FailoverPlacer:
     context: AgentContext
     bindings: Bindings
     candidates: Candidates
+    classes: Classes
 
     def __post_init__(self) -> None:
         self.group = self.context.group
@@ -71,6 +95,10 @@ class FailoverPlacer:
         """Whether the next pass looks at everything, and not only at `_fresh`."""
         self._fresh: dict[str, None] = {}
         """Agents that have become unplaced since the last pass."""
+        self._wanted: dict[str, None] = {}
+        """Agents of the backlog for which a message or a caller waits."""
+        self.backlogs: dict[int, _Backlog] = {}
+        """By ended lease."""
         self._queue_after = ""
         self._stopped = False
         self._hopeless: set[tuple[Any, ...]] = set()
@@ -90,6 +118,7 @@ class FailoverPlacer:
         self._counts: dict[str, int] = dict.fromkeys(
             ("placed", "expired", "refused", "unavailable", "passes", "without_room"), 0
         )
+        self.group.requests.handle(WANTED, self._on_wanted)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -97,6 +126,8 @@ class FailoverPlacer:
         """Start or stop placing when the leader changes."""
         if not self.group.leads:
             self._leads_since = None
+            self.backlogs.clear()
+            self._wanted.clear()
             self.group.error_log.succeeded(PLACEMENT)
         elif self._leads_since is None:
             self._leads_since = self.group.clock.monotonic()
@@ -126,6 +157,22 @@ class FailoverPlacer:
             self._check_within(0.0)
         elif self.waiting:
             self._check_within(max(NOTIFICATION_S, self._rest_s), everything=True)
+
+    def _on_wanted(self, peer: str, names: list[Any], reply: Reply) -> None:
+        self.want(map(str, names))
+        reply(None)
+
+    def want(self, names: Iterable[str]) -> None:
+        """Place these agents next, if their lease has ended."""
+        if self._leads_since is not None:
+            self._wanted.update(dict.fromkeys(record.name for record in self._orphans(names)))
+            if self._wanted:
+                self._check_within(0.0)
+
+    def _orphans(self, names: Iterable[str]) -> list[AgentRecord]:
+        machine = self.group.machine
+        records = filter(None, map(machine.agent, names))
+        return [record for record in records if record.lease and not machine.lease(record.lease)]
 
     def on_time(self) -> None:
         """Check periodically for unplaced agents, in case an event was missed."""
@@ -161,6 +208,8 @@ class FailoverPlacer:
             self._futile_passes = 0
         if everything:
             self._rest_s = 0.0 if self._progress else RESTS * took_s
+        if self._wanted:
+            self._check_within(0.0)
         if not self._left:
             return
         delay_s = max(self._rest_s, self._backoff_s * (0.75 + 0.5 * self.group.rng.random()))
@@ -198,15 +247,15 @@ class FailoverPlacer:
         try:
             if everything:
                 self._deadline = float("inf")
-                for lease in self._ended_leases():
-                    await self._through(lease, only_count=grace_s > 0)
+                await self._through_ended(only_count=grace_s > 0)
                 await self._through_queue(only_count=grace_s > 0)
             else:
+                await self._place_wanted()
                 records = map(self.group.machine.agent, fresh)
                 await self._place([one for one in records if one is not None and not one.lease])
         finally:
             self.waiting = self._left if everything else self.waiting + self._left
-            while self._failed_over:
+            while self._failed_over and not (self.backlogs and self._progress):
                 self.on_failed_over(*self._failed_over.popitem())
         if not self._cut_off:
             self.group.error_log.succeeded(PLACEMENT)
@@ -223,19 +272,72 @@ class FailoverPlacer:
     def _goes_on(self) -> bool:
         return not self._stopped and self.group.leads and not self._cut_off
 
-    async def _through(self, lease: int, *, only_count: bool) -> None:
-        """Place all agents of an ended lease."""
-        after = ""
+    async def _through_ended(self, *, only_count: bool) -> None:
+        """Place the agents of the ended leases, but only one batch of each backlog."""
+        machine, leases, left = self.group.machine, self._ended_leases(), self._left
+        self.backlogs = {lease: self.backlogs[lease] for lease in leases if lease in self.backlogs}
+        if not only_count:
+            for lease in leases:
+                if lease in self.backlogs or machine.agents_on_count(lease) > BATCH_AGENTS:
+                    await self._place_busy(lease)
+            self._left = left  # the batches count those again
+            for lease in leases:
+                await self._place_batch(lease)
+        if only_count or self.backlogs:
+            self._left = left + sum(map(machine.agents_on_count, leases))
+
+    async def _place_busy(self, lease: int) -> None:
+        """Place the agents of a lease that are not dormant. They are looked for only once."""
+        if backlog := self.backlogs.get(lease):
+            backlog.busy = [record.name for record in self._orphans(backlog.busy)]
+            await self._place_all(backlog.busy)
+            return
+        backlog = self.backlogs[lease] = _Backlog([])
+        async for page in self._pages(lease, ""):
+            busy = [record for record in page if not self._is_dormant(record)]
+            backlog.busy += [record.name for record in busy]
+            await self._place(busy)
+
+    async def _place_batch(self, lease: int) -> None:
+        """Go through the agents of a lease, until a batch has made progress."""
+        backlog = self.backlogs.get(lease) or _Backlog([])
+        after, backlog.after = backlog.after, ""
+        async for page in self._pages(lease, after):
+            progress = self._progress
+            await self._place(page)
+            if self._progress > progress and len(page) == BATCH_AGENTS:
+                backlog.after = page[-1].name
+                return
+        if not after:  # those that remain have no room, or have failed
+            self.backlogs.pop(lease, None)
+
+    async def _pages(self, lease: int, after: str) -> AsyncIterator[list[AgentRecord]]:
+        """Yield the agents of a lease. Those that are wanted meanwhile go before the next page."""
         while self._goes_on():
+            await self._place_wanted()
             page = self.group.machine.agents_on(lease, after=after, limit=BATCH_AGENTS)
-            if only_count:
-                self._left += len(page)
-            else:
-                await self._place(page)
+            yield page
             if len(page) < BATCH_AGENTS:
                 return
             after = page[-1].name
             await asyncio.sleep(0)
+
+    async def _place_wanted(self) -> None:
+        names, self._wanted = list(self._wanted), {}
+        await self._place_all(names)
+
+    async def _place_all(self, names: list[str]) -> None:
+        for at in range(0, len(names), BATCH_AGENTS):
+            await self._place(self._orphans(names[at : at + BATCH_AGENTS]))
+
+    def _is_dormant(self, record: AgentRecord) -> bool:
+        """Return whether only a new message can give an agent anything to do."""
+        machine, known = self.group.machine, self.classes.get(record.kind)
+        if record.reminders or record.status == "starting" or known is None or known.cls.eager:
+            return False
+        prefix, stored = f"{record.name}*", (OPEN_RUNS, AGENT_MESSAGES)
+        has_work = any(machine.kv_range(prefix=prefix, ns=ns, limit=1) for ns in stored)
+        return not (has_work or machine.downs_for(record.name, limit=1))
 
     async def _through_queue(self, *, only_count: bool) -> None:
         """Place the agents that have no host, oldest first."""

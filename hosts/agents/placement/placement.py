@@ -20,6 +20,7 @@ from quorate.hosts.model.context import LoadSample, Probe
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.directory.hosts import AgentHosts
     from quorate.hosts.agents.placement.host_views import HostView
@@ -46,6 +47,7 @@ class Placement:
         context: AgentContext,
         bindings: Bindings,
         hosts: AgentHosts,
+        activations: Activations,
         *,
         move: MoveAgent,
         probe: Probe = nothing_measured,
@@ -56,11 +58,9 @@ class Placement:
         self.meter = LoadMeter(context, probe, lambda: self.candidates.on_load())
         self.occupancy = Occupancy(lambda: group.machine, clock=clock, scheduler=scheduler)
         self.candidates = Candidates(context, hosts, self.occupancy, self.meter)
-        self.failover = FailoverPlacer(context, bindings, self.candidates)
+        self.failover = FailoverPlacer(context, bindings, self.candidates, activations.classes)
         self.failover.on_unplaced = MissingClasses(context, hosts).on_unplaced
-        self.balancer = Balancer(
-            group, self.candidates, move=move, is_quiet=lambda: self.failover.idle
-        )
+        self.balancer = Balancer(group, self.candidates, self.failover, activations.live, move=move)
 
     # --- lifecycle and events ---------------------------------------------------------------------
 

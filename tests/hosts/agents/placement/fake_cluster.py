@@ -53,6 +53,7 @@ class Site:
             me,
             self.bindings,
             self.hosts,
+            SimpleNamespace(classes={}, live={}),
             move=harness.move,
             probe=lambda: self.reading,
         )
