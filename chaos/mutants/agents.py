@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -13,6 +14,7 @@ from quorate.chaos.mutants.mutant import (
     mutant,
 )
 from quorate.core.clock import NO_TIMER
+from quorate.core.errors import QuorateError
 from quorate.core.group import lease_keeper
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands, lease_clock, machine
@@ -34,6 +36,8 @@ from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.send_order import HeldMessages
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
+from quorate.hosts.agents.placement import placement
+from quorate.hosts.agents.placement.failover import FailoverPlacer
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timer, Timers
@@ -54,6 +58,22 @@ class NonExpiringHostLease(HostLease):
 
     def valid(self) -> bool:
         return self.lease != 0
+
+
+class HastyPlacer(FailoverPlacer):
+    """The leader takes an agent that looks dormant from an unreachable host, despite its lease."""
+
+    def on_peer(self, peer: str, *, up: bool) -> None:
+        super().on_peer(peer, up=up)
+        rows = self.candidates.agent_hosts.rows
+        own = rows.get(self.group.host_id)
+        if not up and own and peer in rows and self.group.leads:
+            for record in filter(self._is_dormant, self.group.machine.agents_on(rows[peer].lease)):
+                self._tasks.spawn(self._take(record, own))
+
+    async def _take(self, record: AgentRecord, own: HostRow) -> None:
+        with suppress(QuorateError):
+            await self.bindings.bind(record.name, record.epoch, own.id, own.lease, "move")
 
 
 class UnfencedCommit(AgentCommit):
@@ -300,6 +320,11 @@ MUTANTS = (
             ("lost-turn", "stale-turn"),
             name="agents-lease-ignored",
         ),
+    ),
+    _mutant(
+        "dormant-taken-early",
+        (placement, "FailoverPlacer", HastyPlacer),
+        world={"dormant": True, "eager": False, "lease_s": 1.5},
     ),
     _mutant("commit-unfenced", (machine, "AgentCommit", UnfencedCommit), world=PAUSES),
     _mutant(

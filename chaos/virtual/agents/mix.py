@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
+from quorate.chaos.virtual.dormant_agents import has_dormant_agents
+
 
 @dataclass(frozen=True, slots=True)
 class Mix:
@@ -36,6 +38,8 @@ class Mix:
     """The shorter of the timeouts for moves."""
     share_commits: bool | None
     """True lets turns share commits. The load is too light for the default to do so."""
+    dormant: bool
+    """Whether there are also agents that nobody calls, and limits that make them a backlog."""
 
 
 def draw(seed: int, more: Mapping[str, Any]) -> Mix:
@@ -54,6 +58,7 @@ def draw(seed: int, more: Mapping[str, Any]) -> Mix:
         start_fails=0.06,
         move_s=0.4,
         share_commits=rng.choice((None, True)),
+        dormant=has_dormant_agents(seed),
     )
     known = {field.name for field in fields(Mix)}
     return replace(mix, **{name: value for name, value in more.items() if name in known})

@@ -7,6 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from quorate.chaos.patches import Change
+from quorate.chaos.virtual import dormant_agents
 from quorate.chaos.virtual.agents.actors import AgentProcess, worker_at
 from quorate.chaos.virtual.agents.checker import evaluate
 from quorate.chaos.virtual.agents.clients import DEADLINE_S, Clients, agents_of
@@ -52,6 +54,9 @@ class AgentsSubject(Subject):
             "election_min_s": 0.2,
             "election_max_s": 0.4,
         }
+
+    def changes(self) -> tuple[Change, ...]:
+        return dormant_agents.LOW_LIMITS if self.mix.dormant else ()
 
     # --- processes --------------------------------------------------------------------------------
 
@@ -99,6 +104,7 @@ class AgentsSubject(Subject):
             over=lambda message, epoch: self.watch.was_over(process, message, epoch),
         )
         agents_of(machine).register(worker_at(site, self.mix))
+        agents_of(machine).register(dormant_agents.Cart)
 
     def on_killed(self, machine: Machine) -> None:
         self.programs.on_killed(machine)
@@ -107,6 +113,8 @@ class AgentsSubject(Subject):
 
     def begin(self) -> None:
         self.programs.start()
+        for machine in self.world.serving()[:1] if self.mix.dormant else ():
+            machine.spawn(dormant_agents.start_carts(machine.live_host))
 
     def look(self) -> None:
         self.watch.check(self.programs)

@@ -9,6 +9,8 @@ from collections import deque
 from functools import partial
 
 import quorate
+from quorate.chaos.patches import Change
+from quorate.chaos.virtual import dormant_agents
 from quorate.chaos.virtual.liveness.configuration import default_weather
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis, plan
@@ -30,6 +32,8 @@ from quorate.hosts.agents.runs.retention import RETENTION_MIN_S
 ROUTINE = "routine"
 SECONDS = 70.0
 """Long enough for retention to delete the first runs."""
+DORMANT_AFTER_S = 0.5
+"""In a seed with dormant agents, the shops are also dormant between most of their calls."""
 OPERATIONS_PER_S = 0.2
 CALLS_PER_S = 2.0
 CALLS_PER_BURST = 40
@@ -84,9 +88,16 @@ class RoutineSubject(Subject):
         """The operation in progress, and those that wait for it."""
         self._calls = self._operations = 0
         self._has_agents = self._is_calm = False
+        self._has_dormant = options.more.get(
+            "dormant", dormant_agents.has_dormant_agents(options.seed)
+        )
+
+    def changes(self) -> tuple[Change, ...]:
+        return dormant_agents.LOW_LIMITS if self._has_dormant else ()
 
     def on_process(self, machine: Machine) -> None:
-        self._applications[machine.id] = Application(machine, self._ledger, self._rng)
+        idle_after_s = DORMANT_AFTER_S if self._has_dormant else quorate.Agent.idle_after_s
+        self._applications[machine.id] = Application(machine, self._ledger, self._rng, idle_after_s)
         machine.spawn(self._applications[machine.id].work())
 
     def begin(self) -> None:
@@ -98,6 +109,8 @@ class RoutineSubject(Subject):
         await asyncio.sleep(1.0)  # the other hosts announce their classes
         for number in range(AGENTS):
             await host.agents.start(SHOP, f"shop-{number}")
+        if self._has_dormant:
+            await dormant_agents.start_carts(host)
         await host.runs.set_retention(RETENTION_MIN_S)
         self._has_agents = True
         self._plan_call()

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 import quorate
+from quorate.chaos.virtual.dormant_agents import Cart
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.routine.bursts import BURSTS, SERVICES_S, send_burst
 from quorate.chaos.virtual.world import World
@@ -130,16 +131,20 @@ def agent_class(ledger: Ledger) -> Any:
 class Application:
     """The workers and the callers of one host."""
 
-    def __init__(self, machine: Machine, ledger: Ledger, rng: random.Random) -> None:
+    def __init__(
+        self, machine: Machine, ledger: Ledger, rng: random.Random, idle_after_s: float | None
+    ) -> None:
         self._machine = machine
         self._host, self._ledger, self._rng = machine.live_host, ledger, rng
         self._shop = agent_class(ledger)
+        self._shop.idle_after_s = idle_after_s
         machine.takes_calls = False
 
     async def work(self) -> None:
         """Handle jobs and the messages of a consumer group until the host stops."""
         host, work = self._host, self._ledger.work
         host.agents.register(self._shop)
+        host.agents.register(Cart)
         await host.agents.ready(30)
         self._machine.takes_calls = True
         watches = [

@@ -20,6 +20,7 @@ MUTANTS = virtual_mutants("agents")
 BELIEVES = ("still trusts lease",)
 KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "lease-ignored": (3, ("after it had acted under", "lease had ended")),
+    "dormant-taken-early": (0, ("is active on",)),
     "commit-unfenced": (24, ("its current epoch is",)),
     "timer-unfenced": (3, ("lease had ended", "had reassigned the agent to")),
     "message-unfenced": (177, ("from superseded sender",)),
