@@ -14,7 +14,7 @@ from quorate.core.clock import NO_TIMER, SystemClock
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import EVENT_FIELDS, OPEN_RUNS, WriteBatch
 from quorate.hosts.agents.components import AgentComponents
-from quorate.hosts.agents.directory import hosts
+from quorate.hosts.agents.directory import directory, hosts
 from quorate.hosts.agents.health.watchdog import LoopStall, Watchdog
 from quorate.hosts.agents.messaging.deadlocks import TYPE as PROBE
 from quorate.hosts.agents.runs.concurrency_keys import PLACES
@@ -367,9 +367,13 @@ class AgentEngine:
             await parts.restarts.hand_back(self.live.values())
             parts.local_runs.stop()  # or the runs would reactivate their agents
             waiting = [name for name, agent in self.live.items() if agent.mailbox.parked]
+            lease = parts.lease.lease
+            remaining = lease and self._group.machine.agents_on_count(lease)
             if parts.drain.leaves_dormant:  # their messages are sent back in the same way
                 waiting += [agent.name for agent in self._group.machine.agents(limit=1)]
             await parts.activations.close()
+            if remaining > directory.BATCH_AGENTS or (remaining and parts.drain.leaves_dormant):
+                parts.activations.crashes.report_survival(lease)
             await parts.activations.crashes.close()
             await parts.lease.give_up(self._revoke_s())
             if waiting:

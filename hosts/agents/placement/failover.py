@@ -43,6 +43,7 @@ from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import explain
 from quorate.hosts.model.classes import Classes
 from quorate.hosts.model.context import AgentContext
+from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.model.failed_starts import is_lost_start
 from quorate.hosts.model.start_spec import spec_of
 
@@ -396,9 +397,11 @@ class FailoverPlacer:
     # --- commands to the Raft group ---------------------------------------------------------------
 
     async def _bind(self, record: AgentRecord, host: str, lease: int) -> None:
+        # The work of a host that has stopped in good order is not suspected of a crash.
+        mode = "move" if record.lease and has_survived(self.group.machine, record.lease) else "take"
         try:
             await self.bindings.bind(
-                record.name, record.epoch, host, lease, "take", timeout=BIND_TIMEOUT_S
+                record.name, record.epoch, host, lease, mode, timeout=BIND_TIMEOUT_S
             )
         except Refused:  # the agent moved or died, or the host left: check in the next pass
             self.candidates.occupancy.forget(record.name)
