@@ -86,7 +86,14 @@ class PersistentErrors:
         """Record that the work named `what` succeeded, or moved to another host."""
         self._failing.pop(what, None)
 
-    def ended(self, what: str, error: BaseException | None, *, every_s: float = 0) -> None:
+    def ended(
+        self,
+        what: str,
+        error: BaseException | None,
+        *,
+        every_s: float = 0,
+        is_pending: Callable[[], bool] = lambda: True,
+    ) -> None:
         """Record the outcome of an attempt that needs the group: its error, or None.
 
         `Unavailable` does not count while there is no leader, which is reported by itself.
@@ -94,7 +101,7 @@ class PersistentErrors:
         if error is None:
             self.succeeded(what)
         elif self._has_leader() or not isinstance(error, Unavailable):
-            self.failed(what, error, every_s=every_s)
+            self.failed(what, error, every_s=every_s, is_pending=is_pending)
 
     @contextmanager
     def attempt(self, what: str, *, every_s: float = 0) -> Generator[None]:

@@ -283,7 +283,7 @@ class Deliveries:
     def _on_undelivered(self, delivery: Delivery, error: QuorateError) -> None:
         if delivery.guard is not None:
             delivery.guard.pause()
-        self._context.error_log.ended(self._subject(delivery), error)
+        self._note_failure(delivery, error)
         self._put_off(delivery)
         self._check_soon()
 
@@ -299,6 +299,11 @@ class Deliveries:
             self._on_undelivered(delivery, error)
             return
         self._queue.started(delivery.name, self._group.clock.monotonic())
+
+    def _note_failure(self, delivery: Delivery, error: BaseException) -> None:
+        # Work that left with its agent has not kept failing, even if the agent comes back.
+        is_pending = partial(self.schedule.has, delivery)
+        self._context.error_log.ended(self._subject(delivery), error, is_pending=is_pending)
 
     def _subject(self, delivery: Delivery) -> str:
         return f"the delivery of a {self.what} to agent {delivery.name!r}"
@@ -342,7 +347,7 @@ class Deliveries:
         elif turn is not None and not delivery.why_dead and counts(turn, error):
             self._on_failure(delivery, error)
         elif self.schedule.has(delivery):
-            error_log.ended(self._subject(delivery), error)
+            self._note_failure(delivery, error)
             self._put_off(delivery)
         self._check_soon()
 
@@ -367,7 +372,7 @@ class Deliveries:
         """User code failed: retry the work, or make it a dead letter."""
         retry = self._retry_of(delivery, error) if self.schedule.has(delivery) else None
         if retry is None:
-            self._context.error_log.ended(self._subject(delivery), error)
+            self._note_failure(delivery, error)
             self._put_off(delivery)
             return
         self._context.error_log.succeeded(self._subject(delivery))
