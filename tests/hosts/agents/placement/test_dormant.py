@@ -158,14 +158,15 @@ async def test_a_stop_moves_the_agents_in_use_and_serves_the_others_until_it_end
         carts = [other.agents.get(Cart, name) for name in reversed(CARTS)]
         await asyncio.gather(*(cart.add() for cart in carts))
         await pause(3)
+        host = cluster.hosts[victim]
         counts, left, has_begun = [], [], asyncio.Event()
 
         async def handle(job):  # it keeps the host from stopping, and needs a dormant agent
             has_begun.set()
             await pause(1)
-            counts.append(await cluster.hosts[victim].agents.get(CARTS[100]).add())
+            counts.append(await host.agents.get(CARTS[100]).add())
 
-        working = asyncio.ensure_future(cluster.hosts[victim].queue("jobs").work(handle))
+        working = asyncio.ensure_future(host.queue("jobs").work(handle))
         await other.queue("jobs").put(0)
         await has_begun.wait()
         with caplog.at_level(logging.WARNING):
