@@ -266,6 +266,7 @@ class AgentComponents:
             candidates=self.placement.candidates,
             move=self.migration.move,
             running_steps=self.local_runs.gate.running,
+            kept_streams=self.streams.kept,
         )
         self.activations.gates.append(self.drain.check)
         self.code_search = CodeSearch(context, self, self.placement, self.migration)

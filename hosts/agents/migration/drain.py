@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Container, Coroutine, Iterator
+from collections.abc import Container, Coroutine, Iterable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -21,7 +21,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.tasks import start_task
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.components import AgentComponents
+    from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.placement.candidates import Candidates
     from quorate.hosts.model.context import AgentContext
 
@@ -46,11 +46,13 @@ class Drain:
     """Drains one host."""
 
     context: AgentContext
-    parts: AgentComponents
+    parts: AgentParts
     candidates: Candidates
     move: Move
     running_steps: Container[str]
     """The agents that have a running step."""
+    kept_streams: Iterable[tuple[str, int]]
+    """The name and the life of each agent that has a finished stream, which moves with it."""
 
     def __post_init__(self) -> None:
         self._group = self.context.group
@@ -111,7 +113,7 @@ class Drain:
                     f"{problem or 'the deadline passed'}"
                 )
             self.stranded = set(filter(self._is_here, self.stranded))
-            with_streams = (name for name, _ in self.parts.streams.kept)
+            with_streams = (name for name, _ in self.kept_streams)
             in_use = list(filter(self._is_here, (*self.parts.activations.live, *with_streams)))
             page: list[str] = []
             if self._now() < dormant_until or remaining <= PAGE_AGENTS:
