@@ -104,7 +104,8 @@ class AgentsSubject(Subject):
             over=lambda message, epoch: self.watch.was_over(process, message, epoch),
         )
         agents_of(machine).register(worker_at(site, self.mix))
-        agents_of(machine).register(dormant_agents.Cart)
+        if self.mix.dormant:
+            agents_of(machine).register(dormant_agents.Cart)
 
     def on_killed(self, machine: Machine) -> None:
         self.programs.on_killed(machine)

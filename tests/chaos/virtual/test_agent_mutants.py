@@ -55,7 +55,8 @@ def test_the_mutant_is_found(plant: Mutant) -> None:
     findings: list[str] = []
     for seed in range(first, first + SEEDS_MAX):
         with plant.injected():
-            report = Run(draw(seed, ("agents",), **plant.world), [AgentsSubject]).run()
+            world = {"dormant": False, **plant.world}  # others have nothing to do with it
+            report = Run(draw(seed, ("agents",), **world), [AgentsSubject]).run()
         findings = report.findings if report.verdict == "broken" else []
         if any(word in finding for finding in findings for word in words):
             return
