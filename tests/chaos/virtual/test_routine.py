@@ -21,8 +21,8 @@ SEEDS = range(30 if os.environ.get("QUORATE_SOAK") else 1)
 
 
 def without_order(options):
-    """Leave out the messages of the subject `order`, which would shift a pinned seed."""
-    return replace(options, subjects=("routine",))
+    """Leave out the subject `order` and dormant agents, which would shift a pinned seed."""
+    return replace(options, subjects=("routine",), more={"dormant": False})
 
 
 def short_run(*operations, hosts=3):
