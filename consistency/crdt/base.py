@@ -11,7 +11,7 @@ Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), se
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final, Self
 
 from quorate.consistency.crdt.values import count_text
@@ -151,9 +151,32 @@ class Crdt(ABC):
         finally:
             context.spans = spans
 
+    def essence_from(self, wire: list[Any]) -> list[Any]:
+        """Return `essence()`. It may reuse and modify `wire`, which is the result of `wire()`."""
+        return self.essence()
+
     @abstractmethod
     def value(self) -> Any:
         """Return the user-visible value. Equal states give equal values."""
+
+    def value_for(self, among: Sequence[bytes]) -> Any:
+        """Return `value()`, or a part of it that gives the same answer to one question.
+
+        `among` has the path of a map's field (see `FIELD`), and then the `alike` encodings of an
+        element to look for, if any.
+        """
+        return self.value()
+
+    @abstractmethod
+    def fork(self, context: CausalContext) -> Self:
+        """Return a working copy with `context`, without copying the elements.
+
+        The copy reads through to this CRDT, which must not change while the copy is in use.
+        """
+
+    @abstractmethod
+    def heap_bytes(self) -> int:
+        """Estimate the memory of the dot store, without the bytes of its values."""
 
     @abstractmethod
     def is_empty(self) -> bool:

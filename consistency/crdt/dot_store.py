@@ -7,15 +7,18 @@ of the contexts, so merging a delta does not scan a large store.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Generic, TypeVar
+from collections.abc import Mapping, MutableMapping
+from typing import Any, ClassVar, Generic, Self, TypeVar
 
 from quorate.consistency.crdt.base import Crdt
+from quorate.consistency.crdt.overlay import Overlay
 from quorate.consistency.crdt.values import listed, named, natural
 from quorate.consistency.versions.context import CausalContext, Spans, inside
 from quorate.core.codec import Malformed
 
 P = TypeVar("P")
+COPIED_DOTS_MAX = 16
+"""A fork copies this many dots of an actor, which is faster than an overlay."""
 
 
 class DotStore(Crdt, Generic[P]):
@@ -23,11 +26,22 @@ class DotStore(Crdt, Generic[P]):
 
     __slots__ = ("dots",)
 
-    dots: dict[int, dict[int, P]]
+    dots: dict[int, MutableMapping[int, P]]
+    dot_heap_bytes: ClassVar[int] = 200
+    """The memory of one dot with its index entries, as measured on CPython."""
 
     def __init__(self, context: CausalContext | None = None) -> None:
         self.context = CausalContext() if context is None else context
         self.dots = {}
+
+    def fork(self, context: CausalContext) -> Self:
+        fork = type(self)(context)
+        for actor, held in self.dots.items():
+            fork.dots[actor] = Overlay(held) if len(held) > COPIED_DOTS_MAX else dict(held)
+        return fork
+
+    def heap_bytes(self) -> int:
+        return 300 * (1 + len(self.dots)) + self.dot_heap_bytes * sum(map(len, self.dots.values()))
 
     # --- adding and removing dots -----------------------------------------------------------------
 

@@ -11,12 +11,13 @@ because a decoded delta that becomes a host's state must encode like a state.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.base import BY_CODE, BY_KIND, Crdt, UnknownType
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX, MAP_KEY_BYTES_MAX, MAP_KEYS_MAX
-from quorate.consistency.crdt.values import listed
+from quorate.consistency.crdt.overlay import Overlay
+from quorate.consistency.crdt.values import FIELD, listed
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.codec import Malformed
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
@@ -38,7 +39,7 @@ class OrMap(Crdt):
 
     def __init__(self, context: CausalContext | None = None) -> None:
         super().__init__(context)
-        self.children: dict[str, dict[int, Crdt]] = {}
+        self.children: MutableMapping[str, dict[int, Crdt]] = {}
         self.touched: frozenset[str] | None = None
         self.fresh = False
 
@@ -59,11 +60,23 @@ class OrMap(Crdt):
     def is_bare(self) -> bool:
         return not self.children
 
-    def only(self, key: str) -> OrMap:
-        """Return a view, which must not be changed, with the whole context but only this key."""
-        view = OrMap(self.context)
-        view.children = {key: self.children[key]} if key in self.children else {}
-        return view
+    def value_for(self, among: Sequence[bytes]) -> dict[str, Any]:
+        if not among or not among[0].startswith(FIELD):
+            return self.value()
+        key = among[0][1:].decode(errors="surrogatepass")
+        child = self.shown(key)
+        return {} if child is None else {key: child.value_for(among[1:])}
+
+    def fork(self, context: CausalContext) -> Self:
+        fork = type(self)(context)
+        fork.children = Overlay(
+            self.children, lambda kinds: {code: kinds[code].fork(context) for code in kinds}
+        )
+        return fork
+
+    def heap_bytes(self) -> int:
+        children = (child for kinds in self.children.values() for child in kinds.values())
+        return 200 + sum(250 + child.heap_bytes() for child in children)
 
     # --- operations -------------------------------------------------------------------------------
 

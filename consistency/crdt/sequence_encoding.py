@@ -64,6 +64,16 @@ def write_items(
     return [others, runs, groups]
 
 
+def rename_actors(body: list[Any], actors: list[int]) -> None:
+    """Replace each index of `actors` in an encoded body with the actor itself."""
+    _, runs, groups = body
+    for run in runs:
+        if run[-2] < len(actors):
+            run[-2] = actors[run[-2]]
+    for cell in (item for group in groups for item in group[3::3] if type(item) is not bytes):
+        cell[::4] = [actors[index] for index in cell[::4]]
+
+
 def _run_number(
     run: Place, runs: list[list[Any]], known: dict[Place, int], index: Mapping[int, int]
 ) -> int:

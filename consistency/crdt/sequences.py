@@ -8,9 +8,9 @@ shown, and a `set` survives a concurrent deletion. Deleted items leave no tombst
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Mapping
+from collections.abc import Mapping, MutableMapping
 from collections.abc import Sequence as Items
-from typing import Any, ClassVar, cast
+from typing import Any, ClassVar, Self, cast
 
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import (
@@ -19,8 +19,9 @@ from quorate.consistency.crdt.limits import (
     PATH_LEVELS_MAX,
     SEQUENCE_ITEMS_MAX,
 )
+from quorate.consistency.crdt.overlay import Overlay
 from quorate.consistency.crdt.positions import LEVEL, Place, between
-from quorate.consistency.crdt.sequence_encoding import read_items, write_items
+from quorate.consistency.crdt.sequence_encoding import read_items, rename_actors, write_items
 from quorate.consistency.crdt.values import element_bytes, shown
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import LimitExceeded, UsageError
@@ -36,6 +37,7 @@ class Sequence(DotStore[Item]):
     __slots__ = ("_added", "_gone", "cells", "order")
     kind = "sequence"
     code = 10
+    dot_heap_bytes = 370
     ops: ClassVar[Mapping[str, tuple[int, int]]] = {
         "insert": (2, 2),
         "append": (1, 1),
@@ -47,9 +49,18 @@ class Sequence(DotStore[Item]):
     def __init__(self, context: CausalContext | None = None) -> None:
         super().__init__(context)
         self.order: list[Place] = []
-        self.cells: dict[Place, tuple[tuple[int, int], ...]] = {}
+        self.cells: MutableMapping[Place, tuple[tuple[int, int], ...]] = {}
         self._added: list[Place] = []
         self._gone: set[Place] = set()
+
+    def fork(self, context: CausalContext) -> Self:
+        fork = super().fork(context)
+        fork.order = self.order.copy()  # only pointers, which an insertion moves anyway
+        fork.cells = Overlay(self.cells)
+        return fork
+
+    def heap_bytes(self) -> int:
+        return super().heap_bytes() + 8 * sum(map(len, self.order))
 
     # --- adding and removing dots -----------------------------------------------------------------
 
@@ -179,6 +190,10 @@ class Sequence(DotStore[Item]):
 
     def body(self, names: Mapping[int, int], *, alive: bool = False) -> list[Any]:
         return write_items(self.order, self.cells, self.dots, names)
+
+    def essence_from(self, wire: list[Any]) -> list[Any]:
+        rename_actors(wire[2], self.context.actors())
+        return [self.code, wire[2]]
 
     def load(self, body: list[Any], actors: list[int], depth: int) -> None:
         for actor, seq, item in read_items(body, actors, self.context):

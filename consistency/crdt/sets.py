@@ -7,18 +7,27 @@ a list sorted by those bytes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from hashlib import blake2b
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import ELEMENT_BYTES_MAX, SET_ELEMENTS_MAX
-from quorate.consistency.crdt.values import element_bytes, shown, value_bytes
+from quorate.consistency.crdt.overlay import Overlay
+from quorate.consistency.crdt.values import (
+    FIELD,
+    element_bytes,
+    has_one_encoding,
+    shown,
+    value_bytes,
+)
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.codec import Malformed
 from quorate.core.errors import LimitExceeded, Unreadable
 
 Dots = tuple[tuple[int, int], ...]
+_DECIMALS = (b"\xc4", b"+\xc4")
+"""The CBOR tag of a `Decimal`, also after the mark of a `TwoPhaseSet`."""
 
 
 def _bytes_of(op: str, element: Any) -> bytes:
@@ -31,15 +40,25 @@ def _bytes_of(op: str, element: Any) -> bytes:
 class Elements(DotStore[bytes]):
     """The base of the sets. `elements` maps each element to its dots, usually one."""
 
-    __slots__ = ("elements",)
+    __slots__ = ("elements", "has_decimals")
+    dot_heap_bytes = 260
 
     def __init__(self, context: CausalContext | None = None) -> None:
         super().__init__(context)
-        self.elements: dict[bytes, Dots] = {}
+        self.elements: MutableMapping[bytes, Dots] = {}
+        self.has_decimals = False
+        """Whether an element was ever a `Decimal`, which has many encodings: 1, 1.0, 1.00."""
+
+    def fork(self, context: CausalContext) -> Self:
+        fork = super().fork(context)
+        fork.elements = Overlay(self.elements)
+        fork.has_decimals = self.has_decimals
+        return fork
 
     def put_dot(self, actor: int, seq: int, payload: bytes) -> None:
         super().put_dot(actor, seq, payload)
         self.elements[payload] = (*self.elements.get(payload, ()), (actor, seq))
+        self.has_decimals |= payload.startswith(_DECIMALS)
 
     def drop_dot(self, actor: int, seq: int) -> None:
         element = self.dots[actor][seq]
@@ -73,6 +92,15 @@ class Elements(DotStore[bytes]):
     def value_among(self, elements: Iterable[bytes]) -> list[Any]:
         """Return those of `elements` that are in the set, without decoding the others."""
         return [shown(element, self.kind) for element in elements if element in self.elements]
+
+    def value_for(self, among: Sequence[bytes]) -> list[Any]:
+        if not among or among[0].startswith(FIELD):
+            return self.value()
+        members = self.value_among(among)
+        wanted = shown(among[0], self.kind)
+        is_number = type(wanted) in (bool, int, float) and not self.has_decimals
+        # Otherwise, an equal element may have other bytes, as [1.0] has for [1].
+        return members if members or is_number or has_one_encoding(wanted) else self.value()
 
 
 class OrSet(Elements):

@@ -7,9 +7,11 @@ data is always validated. Value bytes are passed on unchanged and are decoded on
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, cast
+from typing import Any, Final, cast
+from uuid import UUID
 
 from quorate.core.codec import (
     Malformed,
@@ -20,6 +22,11 @@ from quorate.core.codec import (
     without_details,
 )
 from quorate.core.errors import LimitExceeded
+
+FIELD: Final = b"\xff"
+"""Precedes the name of a map's field in a read. No encoded value starts with this byte."""
+EXACT: Final = b""
+"""Precedes the arguments of `Crdt.value_for` in a read. Earlier releases return the whole map."""
 
 
 def element_bytes(value: object, bytes_max: int, what: str) -> bytes:
@@ -47,7 +54,21 @@ def alike(value: object) -> list[bytes]:
         for kind in (bool, int, float, Decimal):
             with suppress(OverflowError, ValueError):  # infinity and NaN
                 found.append(kind(value))
+        found.append(-0.0)
     return list({element_bytes(one, sys.maxsize, ""): None for one in found if one == value})
+
+
+def exactly(among: Sequence[bytes]) -> Sequence[bytes]:
+    """Mark a partial read as one whose answer must equal that from the whole value."""
+    return among if EXACT in among else [EXACT, *among]
+
+
+def has_one_encoding(value: Any) -> bool:
+    """Return whether all values that equal a decoded value have the same bytes."""
+    if isinstance(value, dict | list | tuple):
+        parts = cast("Any", value.items() if isinstance(value, dict) else value)
+        return all(map(has_one_encoding, parts))
+    return value is None or type(value) in (str, bytes, UUID)
 
 
 def _ordered(value: object) -> object:

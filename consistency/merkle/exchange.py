@@ -88,7 +88,7 @@ class Exchange:
         )
         self._sessions[session.number] = (session, done)
         self._counts["begun"] += 1
-        self._scheduler.call_soon(lambda: self._hashing.then(names, lambda: self._begin(session)))
+        self._scheduler.call_soon(lambda: self._hashing.then(names, lambda _: self._begin(session)))
         return True
 
     @property
@@ -104,7 +104,6 @@ class Exchange:
 
     def _begin(self, session: ExchangeInitiator) -> None:
         if not session.ended:
-            self._data.settle()
             session.begin()
 
     def _finished(self, session: ExchangeInitiator, report: Report) -> None:

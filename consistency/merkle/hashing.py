@@ -12,8 +12,11 @@ HASHED_MAX_PAGES = 1024
 """The approximate limit per loop iteration. It equals four fully changed trees."""
 SETTLED_MAX_KEYS = 512
 """Changed keys that are taken into the trees in one turn."""
-SETTLING_MAX_TURNS = 200
-"""After this many turns the rest is settled at once: writers may be faster than the slices."""
+FOLLOWING_MAX_TURNS = 20
+"""After this many turns, new changes are left out: writers may be faster than the slices."""
+SETTLING_MAX_TURNS = 2000
+"""After this many turns the rest is settled at once: other exchanges may keep adding keys."""
+Done = Callable[[dict[int, int]], None]
 
 
 class TreeHasher:
@@ -22,20 +25,26 @@ class TreeHasher:
     def __init__(self, data: Replica, scheduler: Scheduler, is_running: Callable[[], bool]) -> None:
         self._data, self._scheduler, self._is_running = data, scheduler, is_running
 
-    def then(self, stores: Iterable[str], done: Callable[[], None]) -> None:
-        """Hash the changed pages of `stores`, then call `done`: at once if there are few."""
-        self._slice(deque(stores), done, 0)
+    def then(self, stores: Iterable[str], done: Done) -> None:
+        """Hash the changed pages of `stores`, then call `done`: at once if there are few.
 
-    def _slice(self, left: deque[str], done: Callable[[], None], turns: int) -> None:
+        `done` receives the vector of the updates that the trees are known to contain.
+        """
+        self._slice(deque(stores), done, 0, {})
+
+    def _slice(self, left: deque[str], done: Done, turns: int, applied: dict[int, int]) -> None:
         if not self._is_running():
             return
-        is_settled = self._data.settle(SETTLED_MAX_KEYS if turns < SETTLING_MAX_TURNS else None)
+        if not (resume := turns >= FOLLOWING_MAX_TURNS):
+            applied = dict(self._data.applied)
+        keys_max = SETTLED_MAX_KEYS if turns < SETTLING_MAX_TURNS else None
+        is_settled = self._data.settle(keys_max, resume=resume)
         known, pages = self._data.stores(), 0
         while is_settled and left and pages < HASHED_MAX_PAGES:
             store = left.popleft()
             if store in known:
                 pages += self._data.tree(store).rehash()
         if left or not is_settled:
-            self._scheduler.call_soon(lambda: self._slice(left, done, turns + 1))
+            self._scheduler.call_soon(lambda: self._slice(left, done, turns + 1, applied))
         else:
-            done()
+            done(applied)

@@ -51,9 +51,10 @@ class Replica(Protocol):
         """Every store known here, with its number of replicas."""
         ...
 
-    def settle(self, keys_max: int | None = None) -> bool:
+    def settle(self, keys_max: int | None = None, *, resume: bool = False) -> bool:
         """Make the trees contain all that `applied` covers, or up to `keys_max` more changed keys.
-        Returns False if changed keys are left."""
+        Returns False if changed keys are left. `resume` ignores the changes since the last call
+        without it."""
         ...
 
     def tree(self, store: str) -> BucketTree: ...

@@ -25,6 +25,7 @@ from quorate.consistency.merkle.steps import (
     STATES_MAX_KEYS,
     Round,
     exported,
+    weight,
 )
 from quorate.consistency.merkle.tree import (
     BUCKET_LEVEL,
@@ -59,7 +60,9 @@ class ExchangeResponder:
         if what == "roots":
             partitions = messages.partitions_of(request, "parts")
             roots: dict[str, Any] = messages.map_of(request, "roots", int)
-            self._hashing.then(roots, lambda: reply(self._roots(partitions, roots)))
+            self._hashing.then(
+                roots, lambda applied: reply(self._roots(partitions, roots, applied))
+            )
         elif what == "nodes":
             reply(self._nodes(request))
         elif what == "list":
@@ -86,9 +89,9 @@ class ExchangeResponder:
         else:
             reply(body)
 
-    def _roots(self, partitions: list[int], roots: dict[str, int]) -> dict[str, Any]:
-        # Settle first, so that the trees contain everything that `applied` covers.
-        self._data.settle()
+    def _roots(
+        self, partitions: list[int], roots: dict[str, int], applied: dict[int, int]
+    ) -> dict[str, Any]:
         nodes: dict[str, bytes] = {}
         for store, theirs in roots.items():
             tree = self._view.tree(store)
@@ -98,7 +101,7 @@ class ExchangeResponder:
         others = {name: n for name, n in self._data.stores().items() if name not in roots}
         return {
             "actors": list(self._data.own_actors),
-            "applied": dict(self._data.applied),
+            "applied": applied,
             "nodes": nodes,
             "others": others,
             "cuts": True,
@@ -253,7 +256,7 @@ class _Answer:
         for key, digest in sorted(rows):
             if digest in listed or (after is not None and key <= after):
                 continue
-            if len(self.states) >= STATES_MAX_KEYS:
+            if len(self.states) >= STATES_MAX_KEYS or self._size >= STATES_BYTES_MAX:
                 return False
             if self._long_bytes is not None and self._data.is_long(
                 self._store, key, self._long_bytes
@@ -267,9 +270,9 @@ class _Answer:
             if data is not None and len(data) > messages.STATE_BYTES_MAX:
                 self.left += 1
             elif data is not None:
-                if self.states and self._size + len(key) + len(data) > STATES_BYTES_MAX:
+                if self.states and self._size + weight(key, data) > STATES_BYTES_MAX:
                     return False
-                self._size += len(key) + len(data)
+                self._size += weight(key, data)
                 self.states.append([key, data])
             self.after = key
         self.after = None

@@ -30,6 +30,9 @@ LISTED_BUCKETS_MAX = 256
 BUCKET_KEYS_MAX = 24_000
 """The digests listed for one bucket. Beyond this, the peer sends some redundant states."""
 LOWER_LEVEL = 3
+CRDT_WEIGHT = 24
+"""A CRDT's bytes count this many times, because each side handles its elements one by one."""
+_CRDT_KINDS = tuple(map(codec.dumps, ("sequence", "or_map", "or_set", "g_set", "two_phase_set")))
 _NOTHING = BucketTree()
 
 
@@ -82,6 +85,11 @@ class Step(Protocol):
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         """Process the response, then call `then(steps)` or `stop(why)`. Raises `Malformed`."""
         ...
+
+
+def weight(key: str, data: bytes) -> int:
+    """Return what an exported state counts towards `STATES_BYTES_MAX`."""
+    return len(key) + len(data) * (CRDT_WEIGHT if data.startswith(_CRDT_KINDS, 1) else 1)
 
 
 def exported(data: Replica, store: str, key: str) -> bytes | None:

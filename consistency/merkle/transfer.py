@@ -26,6 +26,7 @@ from quorate.consistency.merkle.steps import (
     Step,
     Stop,
     exported,
+    weight,
 )
 from quorate.consistency.merkle.tree import BUCKETS, pack
 from quorate.core.codec import Malformed
@@ -166,7 +167,7 @@ class SendStep:
             if data is not None and len(data) > messages.STATE_BYTES_MAX:
                 whole.keys_too_large += 1
             elif data is not None:
-                size += len(key) + len(data)
+                size += weight(key, data)
                 if states and size > STATES_BYTES_MAX:
                     break
                 states.append([key, data])

@@ -22,7 +22,7 @@ from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.identity import ActorSelector, Identity
 from quorate.consistency.replica.incoming import UpdateReceiver
 from quorate.consistency.replica.key_owners import KeyOwners
-from quorate.consistency.replica.key_states import KeyStates
+from quorate.consistency.replica.key_states import KeyStates, StateCache
 from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.log_resend import Rescans
@@ -89,7 +89,8 @@ class ReplicaComponents:
             on_full=self._on_full,
             on_fatal=self._on_fatal,
         )
-        self.key_states = KeyStates(state, config.cache_keys_max)
+        cache = StateCache(config.cache_bytes_max, config.cache_keys_max, self.log)
+        self.key_states = KeyStates(state, cache)
         self.key_owners = KeyOwners(host_id, self.key_states)
         self.feed = ConflictFeed(state, config.conflicts_max)
         self.quarantine = Quarantine(self.key_states, hooks.on_problem, self._tell_unread)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
@@ -79,9 +80,10 @@ class ReplicaConfig:
     """The pause between two slices, unless a caller waits or `flush_keys` keys are unflushed."""
     busy_keys: int = 2_000
     """This many unflushed keys postpone periodic exchanges, which would hash them all."""
-    cache_keys_max: int = 32_768
-    """The number of unmodified key states of each store that stay in memory. Each lengthens a
-    garbage collection."""
+    cache_bytes_max: int = 128 << 20
+    """The estimated memory of the unmodified key states that all stores keep together."""
+    cache_keys_max: int = sys.maxsize
+    """A further limit on the number of those states."""
     batch_updates_max: int = 4_000
     batch_bytes_max: int = 1 << 20
     """The size at which a batch is closed. A larger operation is logged and pushed in parts."""

@@ -111,17 +111,13 @@ class Flusher:
         self._timer.cancel()
         self._timer = NO_TIMER
         mark = self.snapshot()
-        for held in self.key_states.stores.values():
-            held.begin_flush()
+        self.key_states.begin_flush()
         self._slice(mark)
 
     def _slice(self, mark: FlushCheckpoint) -> None:
         if self._stopped:
             return
-        left = self.config.flush_slice_keys
-        for held in self.key_states.stores.values():
-            left -= held.settle_some(left)
-        if not any(held.flushing for held in self.key_states.stores.values()):
+        if self.key_states.settle_some(self.config.flush_slice_keys):
             self.write(mark)
             self.key_states.disk.flush(partial(self._on_committed, mark))
         elif self._is_urgent():
@@ -148,8 +144,7 @@ class Flusher:
         if error is None:
             self.flushed_group = mark.group
             self._counts["flushes"] += 1
-            for held in self.key_states.stores.values():
-                held.forget_clean()
+            self.key_states.cache.trim()
             self.on_flushed(mark.group)
         elif isinstance(error, StorageFull):
             self._counts["full"] += 1
@@ -192,16 +187,14 @@ class Flusher:
             disk.flush(lambda error: self.at_once(done) if error is None else done(error))
             return
         mark = self.snapshot()
-        for held in self.key_states.stores.values():
-            held.settle_all()
+        self.key_states.settle_all()
         self.write(mark)
         disk.flush(done)
 
     def blocking(self) -> None:
         """Flush synchronously at shutdown. Raises `StorageFull` or `StorageFailed`."""
         mark = self.snapshot()
-        for held in self.key_states.stores.values():
-            held.settle_all()
+        self.key_states.settle_all()
         self.write(mark)
         self.key_states.disk.flush_blocking()
         self.flushed_group = mark.group

@@ -12,7 +12,14 @@ from typing import Any
 from quorate.consistency.replica.conflict_feed import KNOWN, ROW, ConflictFeed, conflict_of
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.flusher import MARK, FlushCheckpoint
-from quorate.consistency.replica.key_states import CONFLICTS, KEYS, META, KeyStates, StoreStates
+from quorate.consistency.replica.key_states import (
+    CONFLICTS,
+    KEYS,
+    META,
+    KeyStates,
+    StateCache,
+    StoreStates,
+)
 from quorate.consistency.replica.states import (
     BESIDE_LOGS,
     GROUP,
@@ -117,7 +124,7 @@ class NewStates:
 
     def __init__(self, disk: StateStore, wanted: Callable[[int], Iterable[int]]) -> None:
         self._disk = disk
-        self._key_states = KeyStates(disk, 0)
+        self._key_states = KeyStates(disk, StateCache(0, 0))
         self._feed = ConflictFeed(disk, 1 << 40)
         self._wanted = wanted
         self._owned: frozenset[int] = frozenset(range(PARTITIONS))
@@ -137,7 +144,7 @@ class NewStates:
                 state.digest = None  # not in the Merkle tree yet
                 held.add(key, state)
         held.settle_all()
-        held.states.clear()
+        held.cache.trim()
         self._flush_if_much()
 
     def take_conflicts(self, conflicts: Iterable[Conflict]) -> None:

@@ -11,15 +11,18 @@ overlay and update the tree.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterator
 from itertools import islice
+from math import inf
 from typing import cast
 
 from quorate.consistency.merkle.ports import BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
 from quorate.consistency.replica.definitions import StoreDef, check_key, check_store_name
 from quorate.consistency.replica.key_order import KEYS, KeyOrder
-from quorate.consistency.replica.states import KeyState, RegisterState, state_on_disk
+from quorate.consistency.replica.redo_log import RedoLog
+from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, state_on_disk
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, bucket_of, point
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded
@@ -31,22 +34,63 @@ STORES_MAX = 65_000
 REMOVED_MAX_KEYS = 512
 """Keys of a partition that are dropped in one turn of the loop."""
 POINTS_MAX = 400_000
-FORGET_RATIO = 1.05
-"""Reads start evicting states once the cache exceeds its limit by this factor."""
+STATE_HEAP_BYTES = 750
+"""The memory of a cached key apart from its bytes and its CRDT, as measured on CPython."""
+SLICE_HEAP_BYTES = 3 << 20
+"""A slice ends once it has settled states of this size, which takes about 10 ms. Size stands in
+for time, so that a simulation is repeatable."""
+
+
+class StateCache:
+    """Limits the memory of the settled states of all stores. The oldest are evicted first."""
+
+    def __init__(self, bytes_max: int, keys_max: int, log: RedoLog | None = None) -> None:
+        self._bytes_max = bytes_max
+        self._keys_max = keys_max
+        self._log = log
+        self._sizes: OrderedDict[tuple[StoreStates, str], int] = OrderedDict()
+        self.size_bytes = 0
+
+    def charge(self, held: StoreStates, key: str, state: KeyState, row_bytes: int) -> int:
+        """Count a state that was just loaded or settled, and return its estimated memory."""
+        size_bytes = STATE_HEAP_BYTES + len(key) + row_bytes
+        if type(state) is CrdtState:
+            size_bytes += state.crdt.heap_bytes()
+        self.size_bytes += size_bytes - self._sizes.pop((held, key), 0)
+        self._sizes[held, key] = size_bytes
+        return size_bytes
+
+    def evict(self, held: StoreStates, key: str) -> None:
+        """Stop counting a state, and drop it. A changed state stays, and counts once settled."""
+        self.size_bytes -= self._sizes.pop((held, key), 0)
+        if key not in held.dirty and key not in held.flushing:
+            held.states.pop(key, None)
+            held.points.pop(key, None)
+
+    def trim(self) -> None:
+        """Evict states until the limits hold. The newest stays, because it is about to be used."""
+        sizes = self._sizes
+        while len(sizes) > 1 and (self.size_bytes > self._bytes_max or len(sizes) > self._keys_max):
+            held, key = next(iter(sizes))
+            is_changed = key in held.dirty or key in held.flushing
+            if self._log and not is_changed and held.states[key].lsn > self._log.synced:
+                return  # a reloaded state would claim to be synced
+            self.evict(held, key)
 
 
 class StoreStates:
     """One store's states on one host."""
 
-    def __init__(self, number: int, definition: StoreDef, disk: StateStore, clean_max: int) -> None:
+    def __init__(
+        self, number: int, definition: StoreDef, disk: StateStore, cache: StateCache
+    ) -> None:
         self.number = number
         self.definition = definition
         self.defined = False
         self.replicas = REPLICAS_UNKNOWN
         """The replica count that the group has agreed on. Only this one may decide ownership."""
         self.disk = disk
-        self.clean_max = clean_max
-        """The maximum number of unmodified states in memory."""
+        self.cache = cache
         self.prefix = number.to_bytes(2, "big")
         self.states: dict[str, KeyState] = {}
         self.dirty: dict[str, None] = {}
@@ -62,7 +106,7 @@ class StoreStates:
         self._pinned: dict[int, set[str]] = {}
         """By partition, the keys passed to `pin`."""
         self.order = KeyOrder(definition.name, self)
-        self._points: dict[str, int] = {}
+        self.points: dict[str, int] = {}
         self.has_had_keys = False
         """Whether the store has had a key on this host since it started."""
         for row_key, page in disk.scan(MERKLE, self.prefix, self.end()):
@@ -104,12 +148,12 @@ class StoreStates:
 
     def point(self, key: str) -> int:
         """Return the key's 32-bit hash point, from a cache if possible."""
-        found = self._points.get(key)
+        found = self.points.get(key)
         if found is None:
-            if len(self._points) >= POINTS_MAX:
-                self._points.clear()
+            if len(self.points) >= POINTS_MAX:
+                self.points.clear()
             found = point(self.definition.name, check_key(key).encode())
-            self._points[key] = found
+            self.points[key] = found
         return found
 
     def row_key(self, key: str) -> bytes:
@@ -126,8 +170,8 @@ class StoreStates:
                 return None
             state = self.states[key] = self._decode(key, value)
             self._resolve(key, state)
-            if len(self.states) > self.clean_max * FORGET_RATIO:
-                self.forget_clean()
+            self.cache.charge(self, key, state, len(value))
+            self.cache.trim()
         return state
 
     def _decode(self, key: str, value: bytes) -> KeyState:
@@ -146,10 +190,16 @@ class StoreStates:
         self.states[key] = state
         self.dirty[key] = None
 
-    def settle(self, keys: list[str]) -> None:
-        """Write these states to the disk's overlay, and update their digests and the tree."""
+    def settle(self, keys: list[str], left_bytes: float = inf) -> float:
+        """Write these states to the disk's overlay, and update their digests and the tree.
+
+        It stops once their memory has used up `left_bytes`, and returns the remainder.
+        """
         disk, tree = self.disk, self.tree
         for key in keys:
+            if left_bytes <= 0:
+                break
+            self.flushing.pop(key, None)
             state = self.states.get(key)
             if state is None:
                 continue
@@ -167,6 +217,8 @@ class StoreStates:
             disk.put(KEYS, row_key, digest.to_bytes(8, "big") + body)
             if is_collectable(state) != (key in self.candidates):
                 self._mark(key, row_key)
+            left_bytes -= self.cache.charge(self, key, state, len(body))
+        return left_bytes
 
     def _mark(self, key: str, row_key: bytes) -> None:
         """Add or remove a candidate."""
@@ -188,18 +240,10 @@ class StoreStates:
         self.flushing.update(self.dirty)
         self.dirty.clear()
 
-    def settle_some(self, keys_max: int) -> int:
-        """Settle up to `keys_max` keys of the flush, and return their number."""
-        keys = list(islice(self.flushing, keys_max))
-        for key in keys:
-            del self.flushing[key]
-        self.settle(keys)
-        return len(keys)
-
     def settle_all(self) -> None:
         """Settle all changed keys, so that the tree is up to date."""
         self.begin_flush()
-        self.settle_some(len(self.flushing))
+        self.settle(list(self.flushing))
 
     def remove(self, key: str) -> None:
         """Remove a key that was collected or moved away."""
@@ -208,9 +252,9 @@ class StoreStates:
         if state is not None and state.digest is not None:
             self.tree.toggle(int.from_bytes(row_key[2:4], "big"), state.digest)
             self.disk.delete(KEYS, row_key)
-        self.states.pop(key, None)
         self.dirty.pop(key, None)
         self.flushing.pop(key, None)
+        self.cache.evict(self, key)
         self.order.on_removed(key)
         if key in self.candidates:
             self._mark(key, row_key)
@@ -228,15 +272,6 @@ class StoreStates:
                 self.disk.put(MERKLE, row_key, digests)
             else:
                 self.disk.delete(MERKLE, row_key)
-
-    def forget_clean(self) -> None:
-        """Evict the oldest unmodified states until the cache is within its limit."""
-        over = len(self.states) - self.clean_max
-        if over > 0:
-            dirty, flushing = self.dirty, self.flushing
-            clean = (key for key in self.states if key not in dirty and key not in flushing)
-            for key in list(islice(clean, over)):
-                del self.states[key]
 
     def bucket(self, bucket: int) -> BucketRows:
         """Return the settled keys of a bucket with their digests, sorted by key."""
@@ -269,17 +304,17 @@ def is_collectable(state: KeyState) -> bool:
 
 
 class KeyStates:
-    """All stores of one host. `clean_max`: see `StoreStates`."""
+    """All stores of one host."""
 
-    def __init__(self, disk: StateStore, clean_max: int) -> None:
+    def __init__(self, disk: StateStore, cache: StateCache) -> None:
         self.disk = disk
-        self._clean_max = clean_max
+        self.cache = cache
         self.stores: dict[str, StoreStates] = {}
         for key, value in disk.scan(META, b"store/", b"store0"):
             name = key[6:].decode()
             number = cast(int, codec.loads(value))
             self.stores[name] = StoreStates(
-                number, StoreDef(name, "siblings"), disk, clean_max
+                number, StoreDef(name, "siblings"), disk, cache
             )  # keep siblings until the store's definition is known
 
     def store(self, name: str) -> StoreStates:
@@ -292,21 +327,30 @@ class KeyStates:
             number = 1 + max((s.number for s in self.stores.values()), default=0)
             self.disk.put(META, b"store/" + name.encode(), codec.dumps(number))
             definition = StoreDef(name, "siblings")
-            held = StoreStates(number, definition, self.disk, self._clean_max)
+            held = StoreStates(number, definition, self.disk, self.cache)
             self.stores[name] = held
         return held
 
-    def settle(self, keys_max: int | None) -> bool:
-        """Settle up to `keys_max` changed keys (None: all); return False if some are left."""
+    def begin_flush(self) -> None:
+        """Hand the currently dirty keys of all stores to `settle_some`."""
         for held in self.stores.values():
-            if keys_max is None:
-                held.settle_all()
-            elif held.dirty or held.flushing:
-                held.begin_flush()
-                keys_max -= held.settle_some(keys_max)
+            held.begin_flush()
+
+    def settle_some(self, keys_max: int) -> bool:
+        """Settle one slice of the keys from `begin_flush`; return False if some are left."""
+        left_bytes = SLICE_HEAP_BYTES
+        for held in self.stores.values():
+            if held.flushing:
+                keys = list(islice(held.flushing, keys_max))
+                keys_max -= len(keys)
+                left_bytes = held.settle(keys, left_bytes)
                 if held.flushing:
                     return False
         return True
+
+    def settle_all(self) -> None:
+        for held in self.stores.values():
+            held.settle_all()
 
     @property
     def dirty_keys(self) -> int:

@@ -244,7 +244,7 @@ class Writer:
             if self._together:  # `admit` did not count the reset
                 self._together += 1
             self.operate(store, key, kind, "reset", [], deps, floor)
-        crdt = state.crdt
+        crdt = state.writable()
         stamp = self.hlc.now(max(floor, state.stamp))
         seq, size_bytes = self.head + 1, crdt.delta_bytes
         delta: Delta | None = crdt.operate_briefly(op, args, self.actor, seq)
@@ -297,7 +297,7 @@ class Writer:
         if before is not None:
             sent = _both(before[batches.FIRST], delta)
             deps = joined(before[batches.DEPS] or {}, deps or {}) or None
-        state.crdt.merge(delta)
+        state.writable().merge(delta)
         stamp = self.hlc.now(max(floor, state.stamp, stamp))
         seq = self.head = self.head + 1
         deps = {**(deps or {}), self.actor: seq}

@@ -371,7 +371,7 @@ def merge_above(state: CrdtState, other: CrdtState, cut: Vector) -> bool:
     The cut is not kept in the context, because it differs between hosts. The context of `other` is
     kept, so that its host learns what was deleted.
     """
-    context = state.crdt.context
+    context = state.writable().context
     before = dict(context.spans)
     if any(spans[0] < cut.get(actor, 0) for actor, spans in other.crdt.context.spans.items()):
         for actor, seq in cut.items():

@@ -334,9 +334,13 @@ class StoreReplica(ReplicaComponents):
         """Set whether updates raise `Unavailable` because this host has left the ring."""
         self.writer.leaving = Unavailable(LEAVING) if refuse else None
 
-    def settle(self, keys_max: int | None = None) -> bool:
+    def settle(self, keys_max: int | None = None, *, resume: bool = False) -> bool:
         """Bring the Merkle trees up to date; see `merkle.ports.Replica`."""
-        return self.key_states.settle(keys_max)
+        if keys_max is None:
+            self.key_states.settle_all()
+        elif not resume:
+            self.key_states.begin_flush()
+        return self.key_states.settle_some(keys_max or 0)
 
     def tree(self, store: str) -> BucketTree:
         return self.key_states.store(store).tree

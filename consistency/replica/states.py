@@ -147,7 +147,7 @@ class RegisterState:
 class CrdtState:
     """A CRDT, with the highest stamp and the causal dependencies of its updates."""
 
-    __slots__ = ("crdt", "deps", "digest", "kind", "lsn", "stamp")
+    __slots__ = ("borrowers", "crdt", "deps", "digest", "kind", "lsn", "stamp")
 
     def __init__(self, crdt: Crdt, stamp: int, deps: Vector | None = None, lsn: int = 0) -> None:
         self.crdt = crdt
@@ -156,6 +156,16 @@ class CrdtState:
         self.deps = deps or {}
         self.lsn = lsn
         self.digest: int | None = None
+        self.borrowers: tuple[object, ...] = ()
+        """The holders of forks of `crdt`. A change must use `writable`, except that of a counter,
+        which is never forked."""
+
+    def writable(self) -> Crdt:
+        """Return the CRDT for a change. If forks read through to it, they keep the old one."""
+        if self.borrowers:
+            self.crdt = decode(self.crdt.wire())
+            self.borrowers = ()
+        return self.crdt
 
     @property
     def is_dead(self) -> bool:
@@ -175,7 +185,7 @@ class CrdtState:
 
     def merge(self, other: CrdtState) -> bool:
         """Join another state or delta; True if anything changed."""
-        changed = self.crdt.merge(other.crdt)
+        changed = self.writable().merge(other.crdt)
         return self.took(other.stamp, other.deps) or changed
 
     def took(self, stamp: int, deps: Vector | None) -> bool:
@@ -200,7 +210,9 @@ class CrdtState:
         """
         context = self.crdt.context
         highs = flat({actor: context.high(actor) for actor in context.spans})
-        return codec.dumps([self.crdt.essence(), highs]), codec.dumps(self.wire())
+        wire = self.wire()
+        body = codec.dumps(wire)
+        return codec.dumps([self.crdt.essence_from(wire[2]), highs]), body
 
 
 KeyState = RegisterState | CrdtState

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Iterable
 from copy import copy
 from typing import Any, Generic, Protocol, Unpack
 
-from quorate.consistency.crdt.values import alike, as_stored
+from quorate.consistency.crdt.values import EXACT, FIELD, alike, as_stored
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
 from quorate.consistency.store.receipts import Receipt
@@ -94,7 +94,10 @@ class Handle(PublicApi, Generic[V]):
 
     async def _read(self, among: Among, options: ReadOptions) -> Any:
         """Read the value. For a set, `among` lists the only elements that the caller needs."""
-        kind, among = ("or_map", None) if self._fields else (self.kind, among)
+        kind = "or_map" if self._fields else self.kind
+        if self._fields:
+            path = [FIELD + field.encode(errors="surrogatepass") for field in self._fields]
+            among = [EXACT, *path, *(among or ())]
         value = await self._store.read_crdt(self._stored_key, kind, among, **options)
         for field in self._fields:
             value = value.get(field) if value else None

@@ -31,7 +31,8 @@ from quorate.core.retry import Retry
 EVERYTHING_SEEN = Past({})
 
 Among = Sequence[bytes] | None
-"""The only elements of a set that a read needs, or None for all."""
+"""The only elements of a set that a read needs, or `EXACT` and the arguments of `Crdt.value_for`.
+None reads everything."""
 
 
 class UpdateRequest(NamedTuple):
@@ -96,7 +97,7 @@ class Keyspace:
         self.whole = self.plane.whole(self.definition.replicas)
 
     def asked_for(self, elements: Sequence[bytes]) -> Keyspace:
-        """Return a copy for one read that needs only these elements of a set."""
+        """Return a copy for one read that needs only this part of a CRDT."""
         narrow = copy(self)
         narrow.among = elements
         return narrow

@@ -59,7 +59,7 @@ class Reads:
         self._strong = StrongReads(core, forward)
 
     def asked_for(self, elements: Sequence[bytes]) -> Reads:
-        """Return a reader for only these elements of a set. A remote host may return more."""
+        """Return a reader for only this part of a CRDT. A remote host may return more."""
         return Reads(self._core.asked_for(elements), self._forward)
 
     async def read(

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, cast
 
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
+from quorate.consistency.crdt.values import exactly
 from quorate.consistency.merkle.ports import AbsorbResult
 from quorate.consistency.replica.states import vector_from
 from quorate.consistency.store.context import StoreContext
@@ -49,6 +50,8 @@ from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.value_checks import VALUE_DEPTH_MAX, fits
 
+PARTIAL_READ_VERSION = 11
+"""From this command version, every host accepts a read of a part of a CRDT."""
 READ, WRITE, FETCH, KEYS = "store.read", STORE_WRITE, "store.fetch", "store.keys"
 VERSION = "store.version"
 LONG = "store.long"
@@ -205,6 +208,8 @@ class StoreRpc:
         wanted = ["bounded", *level] if isinstance(level, Bounded) else [level]
         wait_ms = int(timeout_s * 900)
         args = [core.name, key, wanted, _flat(past), past.strong, past.stamp, wait_ms]
+        if core.among and self._plane.group.machine.command_version >= PARTIAL_READ_VERSION:
+            args.append(list(exactly(core.among)))
         try:
             plain, index = await self.ask(peer, READ, args, timeout_s)
             return View.from_plain(plain), int(index)

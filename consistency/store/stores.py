@@ -10,6 +10,7 @@ import logging
 from collections.abc import Callable
 from typing import Any
 
+from quorate.consistency.crdt.values import value_bytes
 from quorate.consistency.events.store_adapter import StoreLogStorage
 from quorate.consistency.replica.definitions import (
     SIBLINGS_MAX,
@@ -346,10 +347,13 @@ class HostStores:
         return self.plane.clock.monotonic() + min(max(int(wait_ms), 0), 60_000) / 1000
 
     async def _read(self, parts: StoreComponents, key: str, args: list[Any]) -> Any:
-        level, flat, strong, stamp, wait_ms = args
+        level, flat, strong, stamp, wait_ms, *among = args
         until = self._until(wait_ms)
         past = past_of(flat, strong, stamp)
-        view = await parts.reads.here(key, _level_of(level), past, until)
+        reads = parts.reads
+        if among:
+            reads = reads.asked_for([value_bytes(part, "a part of a read") for part in among[0]])
+        view = await reads.here(key, _level_of(level), past, until)
         return [view.to_plain(), parts.reads.strong_index(key)]
 
     async def _write(self, parts: StoreComponents, key: str, args: list[Any]) -> Any:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from quorate.consistency.crdt.sets import Elements
+from quorate.consistency.crdt.values import EXACT
 from quorate.consistency.replica.states import (
     GROUP,
     CrdtState,
@@ -112,8 +113,8 @@ def view_of(
 ) -> View:
     """Return the view of a read at any level except linearizable.
 
-    Without a `merge` function, concurrent values remain siblings. `among` restricts a set to the
-    given elements.
+    Without a `merge` function, concurrent values remain siblings. `among` restricts a CRDT to the
+    part that a read needs.
     """
     if state is None:
         return strong_view(record)
@@ -133,7 +134,9 @@ def hides_crdt(record: StrongRecord, state: CrdtState) -> bool:
 def _crdt_view(state: CrdtState, among: Sequence[bytes] | None) -> View:
     crdt = state.crdt
     saw = {actor: crdt.context.high(actor) for actor in crdt.context.actors()}
-    if among is not None and isinstance(crdt, Elements):
+    if among and among[0] == EXACT:
+        value = codec.recode(crdt.value_for(among[1:]))
+    elif among is not None and isinstance(crdt, Elements):
         value = codec.recode(crdt.value_among(among))
     else:
         value = codec.recode(crdt.value())

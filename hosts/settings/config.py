@@ -33,7 +33,12 @@ SHARED = ("cluster", "secret")
 """Settings that must be equal on all hosts, so a rolling upgrade cannot change them."""
 ADDRESSES = ("peers", "dial")
 """Settings that map host IDs to addresses."""
-ADDED_SETTINGS = ("admin_token_files", "audit_data_writes", "command_version_max")
+ADDED_SETTINGS = (
+    "store_cache_bytes_max",
+    "admin_token_files",
+    "audit_data_writes",
+    "command_version_max",
+)
 """The settings that 0.1.0 lacks, newest first. Add each new setting at the front."""
 MISSPELLING_CUTOFF = 0.82
 """A name with two swapped letters is this similar to `secret`, but `db_secret` is not."""
@@ -123,6 +128,7 @@ class Settings(PublicApi):
             this many milliseconds.
         store_dead_after_s: How long a host may be unreachable before its store keys are reassigned
             to other hosts.
+        store_cache_bytes_max: The memory in which all stores and agents' states cache saved keys.
         agents: The agent classes that this host runs, as "module:Class". The program can register
             more. "*" lets users of the admin API import and run any class.
         agent_lease_s: The TTL of the lease under which this host runs agents. Its agents fail over
@@ -194,6 +200,7 @@ class Settings(PublicApi):
     waiting_ops_max: int = 1_000_000
     log_map_bytes_max: int = 64 * 1024**3
     tune_interpreter: bool = False
+    store_cache_bytes_max: int = 128 * 1024**2
 
     @property
     def listed_peers(self) -> Mapping[str, str]:
@@ -268,7 +275,12 @@ class Settings(PublicApi):
         for name, amount in self.capacity.items():
             if amount < 0:
                 raise ConfigError(f"capacity of {name!r} must not be below 0, it is {amount!r}")
-        for name in ("admin_connections_max", "calls_pending_max", "founders"):
+        for name in (
+            "admin_connections_max",
+            "calls_pending_max",
+            "founders",
+            "store_cache_bytes_max",
+        ):
             if getattr(self, name) < 1:
                 raise ConfigError(f"{name} must be at least 1, not {getattr(self, name)}")
         if self.secret is not None and self.tls is not None:

@@ -58,6 +58,7 @@ class HostSettings(TypedDict, total=False):
     waiting_ops_max: int
     log_map_bytes_max: int
     tune_interpreter: bool
+    store_cache_bytes_max: int
 
 
 class CacheKeywords(TypedDict, total=False):

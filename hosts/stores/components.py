@@ -87,7 +87,10 @@ class StoreParts:
                 log=self.folder.log,
                 state=self.folder.state,
                 hooks=self.plane,
-                config=ReplicaConfig(drift_max_ms=settings.clock_drift_max_ms),
+                config=ReplicaConfig(
+                    drift_max_ms=settings.clock_drift_max_ms,
+                    cache_bytes_max=settings.store_cache_bytes_max,
+                ),
                 mark=self.folder.mark,
                 restored=settings.restored,
                 **common,

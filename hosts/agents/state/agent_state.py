@@ -8,6 +8,7 @@ from typing import Any, Final, Unpack, overload
 
 from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.store_views import Layer, persistent, shared
+from quorate.consistency.crdt.values import exactly
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.store.adoption import is_weak
 from quorate.consistency.store.crdt_factories import TypedKeys
@@ -377,19 +378,21 @@ class AgentState(PublicApi, TypedKeys):
     async def read_crdt(
         self, key: str, kind: str, among: Among = None, **options: Unpack[ReadOptions]
     ) -> Any:
-        """Return the whole value of a CRDT, or None if it is missing. The typed handles call
-        this.
-        """
+        """Return the value of a CRDT, or None if it is missing. The typed handles call this."""
         full = self._keys.full(key)
-        view = await self._view(full, key, options, crdt=True)
+        view = await self._view(full, key, options, crdt=True, among=among and exactly(among))
         if view.type != kind and view.exists:
             raise WrongType(f"{self._keys.what(full)} is a {view.type}, not a {kind}")
         return None if view.type != kind else decoded(view, None, self._keys.what(full))
 
-    async def _view(self, full: str, key: str, options: Any, *, crdt: bool) -> Any:
+    async def _view(
+        self, full: str, key: str, options: Any, *, crdt: bool, among: Among = None
+    ) -> Any:
         level = read_level(options, self._level(), key, crdt=crdt)
         until = self._plane.until(options.get("timeout"))
-        return await self._reads.view(full, level, self._mine(), options.get("session"), until)
+        return await self._reads.view(
+            full, level, self._mine(), options.get("session"), until, among=among
+        )
 
     def keys(
         self,

@@ -63,6 +63,7 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
         if again or draft.depends_on(state):
             if draft.delta is None:
                 draft.draw(state)
+                draft.release()
             if draft.delta is not None:
                 deltas.append(Delta(key, draft.delta, draft.stamp))
         else:

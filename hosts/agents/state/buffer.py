@@ -13,8 +13,7 @@ from typing import Any, Final, NoReturn
 
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
-from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, MAP_KEYS_MAX, SET_ELEMENTS_MAX
-from quorate.consistency.crdt.maps import OrMap
+from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, SET_ELEMENTS_MAX
 from quorate.consistency.crdt.sets import Elements
 from quorate.consistency.replica.local_writes import REMOVALS
 from quorate.consistency.replica.states import CrdtState, KeyState
@@ -72,7 +71,7 @@ class Dots:
 class Draft:
     """One turn's pending changes to one CRDT."""
 
-    __slots__ = ("_dots", "_fields", "copy", "delta", "kind", "ops", "stamp")
+    __slots__ = ("_dots", "_lender", "copy", "delta", "kind", "ops", "stamp")
 
     def __init__(self, kind: str, dots: Dots) -> None:
         self.kind = kind
@@ -80,15 +79,15 @@ class Draft:
         self._dots = dots
         self.copy: Crdt | None = None
         """The state with all operations applied, created on demand."""
-        self._fields: dict[str, Crdt] = {}
-        """Until a map has a `copy`: for each changed field, a copy with only that field."""
+        self._lender: CrdtState | None = None
+        """The state of which `copy` is a fork."""
         self.delta: Crdt | None = None
         self.stamp = 0
 
     def add(self, op: str, args: list[Any], state: CrdtState | None) -> None:
         """Add an operation. On `UsageError`, `LimitExceeded` or `WrongType`, nothing is added."""
         if self.kind in BY_STATE or self.copy is not None:
-            self._do(self._copy_for(args, state), op, args)
+            self._do(self.draw(state), op, args)
         elif not _surely_done(self.kind, op, args):
             tried = crdts.new(self.kind)
             tried.operate(op, args, 1, tried.dots_needed(op, args), 1)
@@ -111,7 +110,13 @@ class Draft:
         """Return the working copy, creating it from `state` if necessary."""
         if self.copy is None:
             state = state if isinstance(state, CrdtState) else None
-            self.copy = crdts.new(self.kind) if state is None else copied(state.crdt)
+            if state is None or state.kind in COUNTS:
+                # A counter's copy outlives `release`: a new one might count the commit twice.
+                self.copy = crdts.new(self.kind) if state is None else copied(state.crdt)
+            else:
+                self.copy = state.crdt.fork(state.crdt.context.copy())
+                self._lender = state
+                state.borrowers += (self,)
             self.stamp = max(self.stamp, 0 if state is None else state.stamp)
             if self.delta is not None:
                 self.copy.merge(self.delta)
@@ -120,19 +125,11 @@ class Draft:
                     self._do(self.copy, op, args)
         return self.copy
 
-    def _copy_for(self, args: list[Any], state: CrdtState | None) -> Crdt:
-        """Return the smallest working copy to which an operation can be applied."""
-        field = args[0] if args and self.copy is None else None
-        if type(field) is not str or state is None or not isinstance(state.crdt, OrMap):
-            return self.draw(state)
-        if len(state.crdt.children) + len(self._fields) >= MAP_KEYS_MAX:
-            return self.draw(state)  # only the whole map can enforce that limit
-        if field not in self._fields:
-            self._fields[field] = copied(state.crdt.only(field))
-            self.stamp = max(self.stamp, state.stamp)
-        if self.delta is not None:  # or the next delta would claim the dots of other fields
-            self._fields[field].context.join(self.delta.context)
-        return self._fields[field]
+    def release(self) -> None:
+        """Drop the working copy, so that the stored CRDT can change in place again."""
+        if (state := self._lender) is not None:
+            state.borrowers = tuple(draft for draft in state.borrowers if draft is not self)
+            self.copy = self._lender = None
 
     def _do(self, copy: Crdt, op: str, args: list[Any]) -> None:
         dots = self._dots
@@ -316,7 +313,11 @@ class TurnBuffer:
             raise WrongType(f"key {key!r:.60} is a {draft.kind} in this turn, not a {kind}")
         size_bytes = charge_bytes(args)
         self._admit_local(not draft.ops, size_bytes)
-        draft.add(op, args, state)
+        try:
+            draft.add(op, args, state)
+        finally:
+            if not draft.ops:  # the first operation was rejected, so the draft is dropped
+                draft.release()
         self.local_bytes += size_bytes
         self.op_bytes += 0 if op in REMOVALS else size_bytes
         self.drafts[key] = draft
@@ -441,6 +442,8 @@ class TurnBuffer:
         continues.
         """
         self.done = True
+        for draft in self.drafts.values():
+            draft.release()
         if self.notes:
             self._admit_notes(self.notes)
         try:
@@ -458,6 +461,7 @@ class TurnBuffer:
         self.strong.clear()
         self.rows, self.large = (), None
         self.puts.clear()
-        self.drafts.clear()
+        while self.drafts:
+            self.drafts.popitem()[1].release()
         while self.undo:
             self.undo.pop()()

@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 
 from quorate.consistency.replica.states import GROUP, CrdtState
 from quorate.consistency.store.adoption import is_weak, newer_write
+from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import STRONG_READ_LEVELS, ReadLevel
 from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.reads import ReadResult, Reads
@@ -80,6 +81,8 @@ class StateReads:
         buffer: TurnBuffer | None,
         session: Session | None,
         until: float,
+        *,
+        among: Among = None,
     ) -> View:
         """Read a key at the given level. Raises `Unavailable` or a subclass."""
         if (turn := current_turn.get()) and turn.held_by:
@@ -95,7 +98,7 @@ class StateReads:
             if level == "linearizable":
                 found = self._strong(key, buffer)
             else:
-                found = await self._newest(key, level, buffer, until)
+                found = await self._newest(key, level, buffer, until, among)
             if found.value is not None and is_reference(found.value):
                 found = with_large_value(self._plane.group.machine, found)
             if session is not None:
@@ -121,7 +124,7 @@ class StateReads:
         return view
 
     async def _newest(
-        self, key: str, level: ReadLevel, buffer: TurnBuffer | None, until: float
+        self, key: str, level: ReadLevel, buffer: TurnBuffer | None, until: float, among: Among
     ) -> View:
         progress, core = self._progress, self._core
         if buffer is not None:
@@ -135,15 +138,15 @@ class StateReads:
             draft = buffer.drafts.get(key)
             if draft is not None:
                 crdt = draft.draw(self._plane.replica.read(core.name, key))
-                data = codec.recode(crdt.value())
+                data = codec.recode(crdt.value_for(among[1:]) if among else crdt.value())
                 alive = not crdt.is_empty()
                 return View(draft.kind, alive, data, None, (data,), "", {}, draft.stamp)
         if progress.is_home or progress.holder.degraded:
             core.refuse_orphaned(key)
-            return core.view(key)
+            return (core.asked_for(among) if among else core).view(key)
         if level == "latest" and self._is_only_strong(key):
             return strong_view(core.record(key))
-        view = await self._elsewhere(key, until)
+        view = await self._elsewhere(key, until, among)
         if view.version is not None and view.version.actor != GROUP:
             if progress.mark == NO_TURN:
                 progress.on_late_writes()
@@ -164,7 +167,7 @@ class StateReads:
     def _next_version(self, key: str) -> int:
         return self._plane.strong.last_version(self._core.name, key) + 1
 
-    async def _elsewhere(self, key: str, until: float) -> View:
+    async def _elsewhere(self, key: str, until: float, among: Among) -> View:
         """Read from an owner that has everything the agent wrote and saw.
 
         Strong writes come from this host's copy of the Raft group, because a new activation has
@@ -172,7 +175,7 @@ class StateReads:
         or it could show a value whose tombstone has been collected.
         """
         index = 0 if self._core.record(key).version else self._reads.strong_index(key)
-        seen = await self._read_after_past(key, index, until)
+        seen = await self._read_after_past(key, index, until, among)
         record = self._core.record(key)
         if record.version and seen.view.type == REGISTER and record.stamp >= seen.view.stamp:
             return strong_view(record)
@@ -184,13 +187,16 @@ class StateReads:
         index = strong.applied_index if strong.has_any(self._core.name) else 0
         return (await self._read_after_past(self._progress.keys.turns, index, until)).host
 
-    async def _read_after_past(self, key: str, strong_index: int, until: float) -> ReadResult:
+    async def _read_after_past(
+        self, key: str, strong_index: int, until: float, among: Among = None
+    ) -> ReadResult:
         session = Session(self._plane.keyring)
         if (loss := self._plane.lost_keys.latest) is not None:
             session.saw({}, loss.log_index)  # each read has a new session, so each would fail
         past = self._progress.past
         session.saw(past.vector, max(past.strong, strong_index), past.stamp)
-        seen = await self._reads.after(key, session, until, first=self._progress.preferred_owner)
+        reads = self._reads.asked_for(among) if among else self._reads
+        seen = await reads.after(key, session, until, first=self._progress.preferred_owner)
         self._progress.prefer_owner(seen.host)
         return seen
 

@@ -46,7 +46,7 @@ class SmallReplica:
     def stores(self) -> dict[str, int]:
         return self.known
 
-    def settle(self, keys_max: int | None = None) -> bool:
+    def settle(self, keys_max: int | None = None, *, resume: bool = False) -> bool:
         return True
 
     def tree(self, store: str) -> BucketTree:

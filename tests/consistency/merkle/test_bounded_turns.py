@@ -39,7 +39,7 @@ def count_work(monkeypatch):
 
     counted(StoreStates, "bucket", lambda rows, *_: {"scans": 1, "bytes": rows.size_bytes})
     counted(StoreStates, "load", lambda *_: {"loads": 1})
-    counted(StoreStates, "settle", lambda _, __, keys: {"settled": len(keys)})
+    counted(StoreStates, "settle", lambda _, __, keys, *___: {"settled": len(keys)})
     counted(tree, "_node", lambda *_: {"hashes": 1})
     return work
 

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from quorate.consistency import crdt
 from quorate.consistency.replica.states import CrdtState
-from quorate.hosts.agents.state.buffer import Dots, Draft
+from quorate.hosts.agents.state.buffer import Dots, Draft, copied
 
 OPERATIONS = [
     ("update", ["count", "pn_counter", "increment", [2]]),
@@ -23,8 +23,7 @@ operations = st.lists(st.sampled_from(OPERATIONS), min_size=1, max_size=12)
 
 
 def stored_after(history):
-    state = CrdtState.__new__(CrdtState)
-    state.crdt, state.stamp = crdt.new("or_map"), 1
+    state = CrdtState(crdt.new("or_map"), 1)
     for number, (op, args) in enumerate(history, 1):
         state.crdt.operate(op, args, 1 + number % 2, 10 * number, 1)
     return state
@@ -35,7 +34,7 @@ def test_field_copies_give_the_same_delta_and_value(history, turn):
     state = stored_after(history)
     before = state.crdt.wire()
     by_field, whole = (Draft("or_map", Dots(1, 1000, lambda: 2)) for _ in range(2))
-    whole.draw(state)
+    whole.copy = copied(state.crdt)
     for op, args in turn:
         by_field.add(op, args, state)
         whole.add(op, args, state)
