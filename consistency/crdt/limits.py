@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+COLLECTIONS: Final = frozenset(("sequence", "or_map", "or_set", "g_set", "two_phase_set"))
+"""The kinds whose cost grows with their elements."""
 ELEMENT_BYTES_MAX: Final = 64 * 1024
 """One element of a set, one item of a sequence, encoded."""
 REGISTER_BYTES_MAX: Final = 1024 * 1024

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from quorate.consistency.crdt.limits import COLLECTIONS
 from quorate.consistency.merkle.ports import Message, Replica
 from quorate.consistency.merkle.tree import BucketTree
 from quorate.core import codec
@@ -32,7 +33,7 @@ BUCKET_KEYS_MAX = 24_000
 LOWER_LEVEL = 3
 CRDT_WEIGHT = 24
 """A CRDT's bytes count this many times, because each side handles its elements one by one."""
-_CRDT_KINDS = tuple(map(codec.dumps, ("sequence", "or_map", "or_set", "g_set", "two_phase_set")))
+_CRDT_KINDS = tuple(map(codec.dumps, COLLECTIONS))
 _NOTHING = BucketTree()
 
 

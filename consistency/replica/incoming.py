@@ -21,15 +21,19 @@ rejected batch changes nothing, and the reply gives the reason.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from operator import itemgetter
 from typing import Any, cast
 
+from quorate.consistency.crdt.limits import COLLECTIONS
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.replica.clock_agreement import ClockAgreement
 from quorate.consistency.replica.identity import ActorSelector
+from quorate.consistency.replica.key_states import SLICE_HEAP_BYTES
 from quorate.consistency.replica.log_resend import Rescans
 from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
@@ -38,6 +42,7 @@ from quorate.consistency.replica.states import Vector, joined, vector_from
 from quorate.core.codec import Malformed
 from quorate.core.errors import UsageError
 
+_kind_of = itemgetter(batches.KIND)
 _deps_of = itemgetter(batches.DEPS)
 
 
@@ -58,6 +63,8 @@ class UpdateReceiver:
     def __post_init__(self) -> None:
         self._acks: list[tuple[int, str, int, int]] = []
         """(group, peer, actor, upto) to be acknowledged when the group is synced."""
+        self._pushes: deque[Iterator[bool]] = deque()
+        """A push that has paused, and those that arrived after it."""
         self._counts: dict[str, int] = dict.fromkeys(
             ("batches", "updates", "duplicates", "gaps", "unknown", "ahead", "malformed"), 0
         )
@@ -116,12 +123,46 @@ class UpdateReceiver:
         self.replica.plan_pump()
 
     def _on_push(self, peer: str, parts: dict[str, Any]) -> None:
-        again = bool(parts.get("again"))
         self.clocks.on_times(peer, parts["w"])
-        for body in cast(list[bytes], parts["b"]):
+        self._pushes.append(self._take_push(peer, parts["b"], again=bool(parts.get("again"))))
+        if len(self._pushes) == 1:
+            self._take_pushes()
+
+    def _take_pushes(self) -> None:
+        """Merge the pushes in order, until one must pause."""
+        try:
+            while self._pushes and not next(self._pushes[0], False):
+                self._pushes.popleft()
+        finally:
+            if self._pushes:  # a push that has raised is exhausted, and is dropped next
+                self.replica.scheduler.call_soon(self._resume_pushes)
+
+    def finish_pushes(self) -> None:
+        """Merge the paused pushes now, for a message that must not overtake them."""
+        while self._pushes and not self.replica.stopped:
+            self._take_pushes()
+
+    def _resume_pushes(self) -> None:
+        # A malformed push is sent again, and `on_message` then reports it.
+        with suppress(UsageError, TypeError, ValueError, KeyError, AttributeError):
+            if not self.replica.stopped:
+                self._take_pushes()
+
+    def _take_push(self, peer: str, bodies: list[bytes], *, again: bool) -> Iterator[bool]:
+        """Merge one push. It yields True to pause, after each slice of CRDTs read from disk."""
+        loaded_bytes = 0
+        for body in bodies:
             batch = batches.decode_record(body)
             if not isinstance(batch, batches.Batch):
                 raise Malformed("a push must hold batches")
+            for update in filter(_kind_of, batch.updates):  # a register's kind is 0
+                if loaded_bytes >= SLICE_HEAP_BYTES:
+                    loaded_bytes = 0
+                    yield True
+                if update[batches.KIND] in COLLECTIONS and (
+                    held := self.replica.key_states.stores.get(update[batches.STORE])
+                ):
+                    loaded_bytes += held.preload(update[batches.KEY])
             if not self._take(peer, body, batch, again=again):
                 return
         self.replica.freshness.on_seen()

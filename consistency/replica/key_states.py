@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice
 from math import inf
 from typing import cast
@@ -25,7 +26,7 @@ from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, state_on_disk
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, bucket_of, point
 from quorate.core import codec
-from quorate.core.errors import CorruptStorage, LimitExceeded
+from quorate.core.errors import CorruptStorage, LimitExceeded, UsageError
 from quorate.core.storage.state_store import StateStore
 
 META, CONFLICTS, MERKLE, DEAD = "meta", "conflicts", "merkle", "dead"
@@ -173,6 +174,15 @@ class StoreStates:
             self.cache.charge(self, key, state, len(value))
             self.cache.trim()
         return state
+
+    def preload(self, key: str) -> int:
+        """Hold a CRDT in memory for an update, and return the size of what had to be decoded."""
+        is_cached = key in self.states
+        with suppress(UsageError):  # the update is quarantined when it is merged
+            if type(state := self.load(key)) is CrdtState:
+                self.dirty[key] = None  # or the next load might evict it
+                return 0 if is_cached else state.crdt.heap_bytes()
+        return 0
 
     def _decode(self, key: str, value: bytes) -> KeyState:
         try:

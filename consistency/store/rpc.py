@@ -207,7 +207,7 @@ class StoreRpc:
         """Return `peer`'s view of a key, and the index of the group's log at which it was read."""
         wanted = ["bounded", *level] if isinstance(level, Bounded) else [level]
         wait_ms = int(timeout_s * 900)
-        args = [core.name, key, wanted, _flat(past), past.strong, past.stamp, wait_ms]
+        args: list[Any] = [core.name, key, wanted, _flat(past), past.strong, past.stamp, wait_ms]
         if core.among and self._plane.group.machine.command_version >= PARTIAL_READ_VERSION:
             args.append(list(exactly(core.among)))
         try:

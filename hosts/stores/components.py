@@ -129,6 +129,7 @@ class StoreParts:
         if kind == "ae":
             self.exchange.on_message(peer, message)
         elif kind == "rescanned":
+            self.replica.incoming.finish_pushes()
             self.rebalancer.on_message(peer, message)
         elif kind == REPORT:
             report = HostReport.from_plain(message.get("r"))
