@@ -34,6 +34,7 @@ class ReplicaParts(Protocol):
     hlc: HybridClock
     progress: ReplicationProgress
     log: RedoLog
+    stopped: bool
     key_states: KeyStates
     key_owners: KeyOwners
     quarantine: Quarantine
