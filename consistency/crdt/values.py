@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final, cast
-from uuid import UUID
+from uuid import UUID  # tidy-ok: only the type of a value
 
 from quorate.core.codec import (
     Malformed,
