@@ -87,7 +87,10 @@ class StoreParts:
                 log=self.folder.log,
                 state=self.folder.state,
                 hooks=self.plane,
-                config=ReplicaConfig(drift_max_ms=settings.clock_drift_max_ms),
+                config=ReplicaConfig(
+                    drift_max_ms=settings.clock_drift_max_ms,
+                    cache_bytes_max=settings.store_cache_bytes_max,
+                ),
                 mark=self.folder.mark,
                 restored=settings.restored,
                 **common,
@@ -126,6 +129,7 @@ class StoreParts:
         if kind == "ae":
             self.exchange.on_message(peer, message)
         elif kind == "rescanned":
+            self.replica.incoming.finish_pushes()
             self.rebalancer.on_message(peer, message)
         elif kind == REPORT:
             report = HostReport.from_plain(message.get("r"))
