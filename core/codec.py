@@ -184,6 +184,10 @@ def encode_value(
             return _cbor_dumps(value)
         if isinstance(value, MarkedValue):
             return value.data
+        with suppress(Exception):  # the walks below are needed
+            data = _cbor_dumps(exact_form(value, iter(range(VALUE_ITEMS_MAX)), depth_max - 1))
+            if len(data) <= VALUE_ITEMS_MAX:  # each item takes at least a byte
+                return data
         with suppress(Exception):  # the general path finds another form, or the reason
             plain = exact_form(value, iter(range(VALUE_ITEMS_MAX)))
             if fits(plain, depth_max - 1):  # a member of an enum counts as a level

@@ -3,6 +3,9 @@
 Each annotation is compiled once into a check. A check takes a whole column, such as one field of
 all items of a list, so that the loops run in C. A value that passes survives a round trip, and
 msgspec takes it apart. Nothing is refused here: `serialize.py` decides on all other values.
+
+With a `room`, which is the number of levels left, a check also proves that the codec accepts the
+plain form and that the value has no details (`details.py`). That saves two walks over the value.
 """
 
 from __future__ import annotations
@@ -11,10 +14,10 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import fields
 from enum import Enum
-from functools import lru_cache, partial
+from functools import lru_cache, partial, reduce
 from inspect import getattr_static, isdatadescriptor, ismemberdescriptor
 from itertools import chain
-from operator import attrgetter
+from operator import attrgetter, iadd, itemgetter
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
@@ -23,7 +26,7 @@ import msgspec
 from quorate.core.typed import pydantic_support
 from quorate.core.typed.round_trip import ATOMS, KEPT
 from quorate.core.typed.type_hints import Hint, Scope, class_hints
-from quorate.core.value_checks import SCALARS, is_model, is_plain  # tidy-ok: the codec's types
+from quorate.core.value_checks import SCALARS, fits, is_model, is_plain  # tidy-ok: codec's types
 
 Check = Callable[[list[Any]], bool]
 """Returns True if all values of a column certainly survive. An exception counts as False."""
@@ -32,45 +35,55 @@ to_builtins = partial(msgspec.to_builtins, builtin_types=KEPT, enc_hook=vars)
 _to_sorted = partial(to_builtins, order="deterministic")
 
 
-def exact_form(value: Any, budget: Iterator[int]) -> Any:
+def exact_form(value: Any, budget: Iterator[int], room: int | None = None) -> Any:
     """Return what `as_plain` would, but leave a part as it is if it needs the general path.
 
     Args:
         value: Any value. Containers outside of objects keep their order.
         budget: Yields once for each part that may be visited.
+        room: If given, the result needs no check but for its number of items, and no details.
 
     Raises:
         Exception: The value needs the general path, which reports any error.
     """
     next(budget)
     kind = value.__class__
-    if kind is dict:
-        return dict(zip(value, exact_form(list(value.values()), budget), strict=True))
+    if kind is dict and (room is None or fits(dict.fromkeys(value), room)):
+        return dict(zip(value, exact_form(list(value.values()), budget, room), strict=True))
     is_sequence = kind is list or kind is tuple
     column = value if is_sequence else [value]
-    if column and (check := class_check(column[0].__class__)) and check(column):
+    below = _below(room)
+    if column and (check := class_check(column[0].__class__, below)) and check(column):
         return _to_sorted(value)
-    return [exact_form(item, budget) for item in value] if is_sequence else value
+    if not (is_sequence or room is None or fits(value, room)):
+        raise TypeError("the part needs the codec's checks")
+    return [exact_form(item, budget, below) for item in value] if is_sequence else value
+
+
+def _below(room: int | None) -> int | None:
+    if room is not None and room < 2:  # a long int takes a level
+        raise TypeError("the value may be nested too deeply")
+    return room and room - 1
 
 
 @lru_cache(maxsize=1024)
-def class_check(kind: type[Any]) -> Check | None:
+def class_check(kind: type[Any], room: int | None = None) -> Check | None:
     """Return `exact_check` of a class."""
-    return exact_check(Hint(kind, Scope()))
+    return exact_check(Hint(kind, Scope()), room)
 
 
-def exact_check(hint: Hint) -> Check | None:
+def exact_check(hint: Hint, room: int | None = None) -> Check | None:
     """Compile an annotation. Returns None if its values always need the general path."""
     with suppress(Exception):  # an annotation may be anything
-        return _compile(hint, ())
+        return _compile(hint, (), room)
     return None
 
 
-def _compile(hint: Hint, outer: tuple[type[Any], ...]) -> Check:
+def _compile(hint: Hint, outer: tuple[type[Any], ...], room: int | None) -> Check:
     """Compile a part of the classes `outer`. Raises `TypeError` if it is not supported."""
     annotation, scope = hint = hint.evaluated()
     kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
-    if kind is Any and outer:
+    if kind is Any and outer and room is None:
         return is_plain
     if kind is float:  # as in `total: float = 0`
         return lambda column: all(
@@ -78,41 +91,60 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...]) -> Check:
         )
     if kind in (Union, UnionType):
         if (members := set(arguments)) <= SCALARS | {int}:
-            return lambda column: members.issuperset(map(type, column))
+            return lambda values: members.issuperset(map(type, values)) and _fit(values, room)
         (member,) = members - {NoneType}
-        present = _compile(Hint(member, scope), outer)
+        present = _compile(Hint(member, scope), outer, room)
         return lambda column: present([value for value in column if value is not None])
     if kind is Literal or Enum in kind.__mro__:
         choices = list[Any](arguments or annotation)
         forms = choices if arguments else [member.value for member in choices]
-        if not {str, int}.issuperset(map(type, forms)) or to_builtins(choices) != forms:
+        are_simple = {str, int}.issuperset(map(type, forms)) and _fit(forms, room)
+        if not are_simple or to_builtins(choices) != forms:
             raise TypeError("the options need the general path")
         options = {(choice.__class__, choice) for choice in choices}
         return lambda column: options.issuperset(zip(map(type, column), column, strict=True))
-    parts = _compile_parts(kind, hint, outer)
+    parts = _compile_parts(kind, hint, outer, room)
     return lambda column: {kind}.issuperset(map(type, column)) and parts(column)
 
 
-def _compile_parts(kind: Any, hint: Hint, outer: tuple[type[Any], ...]) -> Check:
+def _fit(column: list[Any], room: int | None) -> bool:
+    return room is None or fits(column, room)
+
+
+def _compile_parts(kind: Any, hint: Hint, outer: tuple[type[Any], ...], room: int | None) -> Check:
     if kind in ATOMS - {bytearray}:
-        return lambda _: True
+        return lambda column: kind in SCALARS or _fit(column, room)
+    room = _below(room)
     arguments = get_args(hint.annotation)
     is_set = kind in (set, frozenset) and arguments[0] in (str, int)
     if kind is list or is_set or (kind is tuple and arguments[1:] == (...,)):
-        items = _compile(hint.argument(0), outer)
-        return lambda column: items(list(chain(*column)))
+        items = _compile(hint.argument(0), outer, room)
+        return lambda column: items(reduce(iadd, column, []))
     if kind is dict and arguments[0] in (str, int):
-        keys, items = _compile(hint.argument(0), outer), _compile(hint.argument(1), outer)
-        return lambda rows: keys([*chain(*rows)]) and items([*chain(*(r.values() for r in rows))])
+        keys, items = (_compile(hint.argument(at), outer, room) for at in (0, 1))
+        return lambda rows: (
+            keys([*chain(*rows)])
+            and (room is None or all(list(row) == sorted(row) for row in rows))
+            and items([*chain(*(row.values() for row in rows))])
+        )
     hints = _field_hints(kind, outer)
-    checks = [(attrgetter(name), _compile(field, (*outer, kind))) for name, field in hints.items()]
-    is_validated = is_model(kind) and pydantic_support.checks_more_than_types(kind)
+    getter = itemgetter if (is_pydantic := is_model(kind)) else attrgetter
+    checks = [(getter(name), _compile(hints[name], (*outer, kind), room)) for name in hints]
+    is_validated = is_pydantic and pydantic_support.checks_more_than_types(kind)
+    if is_validated and room:
+        raise TypeError("its validators would run again if another part failed")
+    must_be_set = (
+        room and is_pydantic and not all(f.is_required() for f in kind.model_fields.values())
+    )
 
     def check_objects(column: list[Any]) -> bool:
-        # `vars` also has cached properties, and whatever `model_copy(update=...)` was given.
-        if is_model(kind) and not {len(hints)}.issuperset(map(len, map(vars, column))):
+        if must_be_set and not all(hints.keys() <= m.__pydantic_fields_set__ for m in column):
             return False
-        return all(check(list(map(field, column))) for field, check in checks)
+        rows = list(map(vars, column)) if is_pydantic else column
+        # `vars` also has cached properties, and whatever `model_copy(update=...)` was given.
+        if is_pydantic and not {len(hints)}.issuperset(map(len, rows)):
+            return False
+        return all(check(list(map(field, rows))) for field, check in checks)
 
     def revalidate(column: list[Any]) -> bool:
         plain = _to_sorted(column)  # a validator may change its input

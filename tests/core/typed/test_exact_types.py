@@ -3,6 +3,7 @@
 import cProfile
 import dataclasses
 import pstats
+import random
 from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -16,7 +17,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, PlainSerializer
 
-from quorate.core import codec, typed
+from quorate.core import codec, typed, value_checks
+from quorate.core.errors import UsageError
 from quorate.core.typed import deserialize, exact_types
 from tests.amounts import amount
 
@@ -38,7 +40,7 @@ class Shouted(Enum):
 
 LEAVES = [
     (int, [0, 1, -5, 1 << 70, 1 << 5000]),
-    (float, [0.5, -0.0, float("nan"), float("inf"), 1, (1 << 60) + 1]),
+    (float, [0.5, -0.0, float("nan"), float("inf"), 1, (1 << 60) + 1, 1 << 70]),
     (str, ["red", " É ", "1", "\ud800"]),
     (bool, [True, False]),
     (bytes, [b"a", bytearray(b"b")]),
@@ -49,9 +51,9 @@ LEAVES = [
     *((kind, list(kind)) for kind in (Colour, Level, Blank, Shouted)),
     (Access, [Access(1), Access(3)]),
     (Literal["red", 1], ["red", 1, True]),
-    (int | str | float | None, [1, "1", 1.0, None]),
+    (int | str | float | None, [1, "1", 1.0, None, 1 << 5000]),
     (set[int], [{8, 1, -3}, frozenset({1})]),
-    (dict[int, str], [{2: "a", 1: "b"}, {True: "a"}]),
+    (dict[int, str], [{2: "a", 1: "b"}, {1: "a", 2: "b"}, {True: "a"}]),
     (Any, [{"b": (1,), "a": NOW}, {2: 1, "a": 1}, {None: 1}, {NOW.date(): 1}, bytearray(b"a")]),
 ]
 STRAYS = [value for _, values in LEAVES for value in values]
@@ -102,7 +104,7 @@ def typed_value(rng, depth):
             [
                 (list[kind], [value, other]),
                 (tuple[kind, ...], (value, other)),
-                (dict[str, kind], {"z": value, "a": other}),
+                (dict[str, kind], dict(zip(rng.sample("az", 2), (value, other), strict=True))),
                 (kind | None, rarely([None], value)),
             ]
         )
@@ -113,8 +115,10 @@ def typed_value(rng, depth):
         return cls, rarely([type("Sub", (cls,), {})], cls)(value, 1)
     hints = {"z": rarely([Annotated[kind, rule] for rule in RULES], kind), "a": int}
     body = {"__annotations__": hints, "model_config": rarely(CONFIGS, {}), "__module__": __name__}
+    body |= rng.choice([{}, {"a": 1}])
     cls = type("Model", (rarely([Private, Computed, Doubled], BaseModel),), body)
-    model = rarely([type("Sub", (cls,), {})], cls).model_construct()
+    model = rarely([type("Sub", (cls,), {})], cls)
+    model = model.model_construct(rng.choice([{"z"}, {"z", "a"}]))
     vars(model).update(z=value, **rarely([{}, {"b": 1}, {"a": 1, "b": 1}], {"a": 1}))
     return cls, model
 
@@ -122,7 +126,7 @@ def typed_value(rng, depth):
 @contextmanager
 def general_path():
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(codec, "exact_form", lambda value, _: value)
+        patch.setattr(codec, "exact_form", lambda *_: object())
         patch.setattr(typed, "exact_check", lambda _: None)
         patch.setattr(deserialize, "class_check", lambda _: None)
         patch.setattr(typed, "_reader_of_type", typed._cached_reader.__wrapped__)
@@ -136,6 +140,8 @@ def read_back(kind, value):
 def outcomes(kind, value):
     for action in (
         lambda: codec.encode_value(value),
+        lambda: codec.encode_value([[value], {"z": value, 1: 1 << 70}], keeps_unset=True),
+        *(lambda n=n: codec.encode_value(value, depth_max=n) for n in range(1, 8)),
         lambda: typed.check(value, kind, "it"),
         lambda: read_back(kind, value),
     ):
@@ -157,6 +163,36 @@ def assert_paths_agree(kind, value):
 @given(st.randoms(use_true_random=True), st.integers(1, 3))
 def test_both_paths_agree(rng, depth):
     assert_paths_agree(*typed_value(rng, depth))
+
+
+@pytest.mark.parametrize(
+    ("name", "bug"),
+    [
+        ("_fit", lambda column, room: True),
+        ("_below", lambda room: room),
+        ("sorted", list),
+        (
+            "all",
+            lambda checks: checks.gi_code.co_names[-1] == "__pydantic_fields_set__" or all(checks),
+        ),
+    ],
+    ids=["leaves", "depth", "dict order", "unset fields"],
+)
+def test_a_skipped_walk_is_caught(monkeypatch, name, bug):
+    monkeypatch.setattr(exact_types, "class_check", exact_types.class_check.__wrapped__)
+    monkeypatch.setattr(exact_types, name, bug, raising=False)
+    with pytest.raises(AssertionError):
+        for seed in range(2000):
+            assert_paths_agree(*typed_value(random.Random(seed), 2))
+
+
+def test_too_many_items_are_refused(monkeypatch):
+    kind = pydantic.create_model("Flags", flags=(list[bool], ...))
+    for module in codec, value_checks:
+        monkeypatch.setattr(module, "VALUE_ITEMS_MAX", 20)
+    assert_paths_agree(kind, kind(flags=[True] * 19))
+    with pytest.raises(UsageError, match="more than 20 items"):
+        codec.encode_value(kind(flags=[True] * 20))
 
 
 def test_a_skipped_validation_is_caught(monkeypatch):
