@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import fields
 from enum import Enum
-from functools import lru_cache, partial, reduce
+from functools import lru_cache, partial
 from inspect import getattr_static, isdatadescriptor, ismemberdescriptor
 from itertools import chain
-from operator import attrgetter, iadd, itemgetter
+from operator import attrgetter, itemgetter
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
@@ -119,7 +119,7 @@ def _compile_parts(kind: Any, hint: Hint, outer: tuple[type[Any], ...], room: in
     is_set = kind in (set, frozenset) and arguments[0] in (str, int)
     if kind is list or is_set or (kind is tuple and arguments[1:] == (...,)):
         items = _compile(hint.argument(0), outer, room)
-        return lambda column: items(reduce(iadd, column, []))
+        return lambda column: items(list(chain.from_iterable(column)))
     if kind is dict and arguments[0] in (str, int):
         keys, items = (_compile(hint.argument(at), outer, room) for at in (0, 1))
         return lambda rows: (
@@ -133,9 +133,7 @@ def _compile_parts(kind: Any, hint: Hint, outer: tuple[type[Any], ...], room: in
     is_validated = is_pydantic and pydantic_support.checks_more_than_types(kind)
     if is_validated and room:
         raise TypeError("its validators would run again if another part failed")
-    must_be_set = (
-        room and is_pydantic and not all(f.is_required() for f in kind.model_fields.values())
-    )
+    must_be_set = room and is_pydantic and pydantic_support.has_defaults(kind)
 
     def check_objects(column: list[Any]) -> bool:
         if must_be_set and not all(hints.keys() <= m.__pydantic_fields_set__ for m in column):

@@ -62,6 +62,11 @@ def checks_more_than_types(kind: Any) -> bool:
     return has_hooks or has_rules or not kind.model_config.keys() <= {"extra", "frozen", "title"}
 
 
+def has_defaults(kind: Any) -> bool:
+    """Whether a model can have fields that were not set."""
+    return not all(field.is_required() for field in kind.model_fields.values())
+
+
 def serialisers(value: Any) -> Iterator[Callable[[], object]]:
     """Yield the ways in which Pydantic can serialise a value, the preferred one first."""
     kind = value.__class__

@@ -168,19 +168,16 @@ def test_both_paths_agree(rng, depth):
 @pytest.mark.parametrize(
     ("name", "bug"),
     [
-        ("_fit", lambda column, room: True),
-        ("_below", lambda room: room),
-        ("sorted", list),
-        (
-            "all",
-            lambda checks: checks.gi_code.co_names[-1] == "__pydantic_fields_set__" or all(checks),
-        ),
+        ("exact_types._fit", lambda column, room: True),
+        ("exact_types._below", lambda room: room),
+        ("exact_types.sorted", list),
+        ("pydantic_support.has_defaults", lambda kind: False),
     ],
     ids=["leaves", "depth", "dict order", "unset fields"],
 )
 def test_a_skipped_walk_is_caught(monkeypatch, name, bug):
     monkeypatch.setattr(exact_types, "class_check", exact_types.class_check.__wrapped__)
-    monkeypatch.setattr(exact_types, name, bug, raising=False)
+    monkeypatch.setattr(f"quorate.core.typed.{name}", bug, raising=False)
     with pytest.raises(AssertionError):
         for seed in range(2000):
             assert_paths_agree(*typed_value(random.Random(seed), 2))
