@@ -41,7 +41,7 @@ from quorate.core.group.reads import Reads
 from quorate.core.group.rpc import HEDGE, PeerRpc, Send
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
-from quorate.core.group.transport import KEEPALIVE, check_timeout
+from quorate.core.group.transport import ID_BITS, KEEPALIVE, check_timeout
 from quorate.core.group.watch import Watch
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
@@ -54,7 +54,6 @@ UPKEEP_TIMEOUT_S = 5.0
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-ID_BITS = 63
 HEDGE_AFTER_S = 0.3
 
 

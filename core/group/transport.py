@@ -26,6 +26,7 @@ from quorate.core.machine.watches import Space
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
+ID_BITS = 63
 KEEPALIVE = "keepalive"
 TIMEOUT_MAX_S = 24 * 3600.0
 

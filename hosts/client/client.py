@@ -7,46 +7,43 @@ on leases that the client renews itself.
 from __future__ import annotations
 
 import asyncio
+import sys
+import threading
 from collections.abc import Callable
-from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorate.consistency.store.session import Session
-from quorate.consistency.store.store import Store
-from quorate.core.errors import ConfigError, QuorateError, UsageError
-from quorate.core.group.claims import Claims
-from quorate.core.group.crash_suspect_lock import CrashIsolation
-from quorate.core.group.guards.guards import Guards
+from quorate.core.errors import ConfigError, UsageError
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases
-from quorate.core.group.name_registry import Registry
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry
 from quorate.core.tasks import run_to_completion
-from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.agents.messaging.ask_retry import ALWAYS
-from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
-from quorate.hosts.agents.runs.runs import Runs
-from quorate.hosts.api import table
-from quorate.hosts.client.agents import RemoteAgents
-from quorate.hosts.client.calls import RemoteCalls
-from quorate.hosts.client.connection import NEW_GROUP, PULSE_S, ClusterLink
-from quorate.hosts.client.consumer_groups import RemoteGroups
-from quorate.hosts.client.dial import Dialler, process_name
+from quorate.hosts.client.connection import PULSE_S, ClusterLink
+from quorate.hosts.client.dial import Dialler
 from quorate.hosts.client.host_only import refusal, refusing
 from quorate.hosts.client.interface import Client
-from quorate.hosts.client.queues import RemoteJobs
-from quorate.hosts.client.runs import RemoteRuns
-from quorate.hosts.client.stores import RemoteSession, RemoteStore, RemoteTypedStore
-from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.health.diagnosis import Health, health_of
 from quorate.hosts.model.log_context import label_log_records
-from quorate.hosts.queues.queue import Queue
 
-GIVE_UP_S: Final = 2.0
-"""The time limit for revoking leases at shutdown. Leases that are not revoked expire."""
+if TYPE_CHECKING:
+    from quorate.consistency.store.session import Session
+    from quorate.consistency.store.store import Store
+    from quorate.core.group.claims import Claims
+    from quorate.core.group.guards.guards import Guards
+    from quorate.core.group.name_registry import Registry
+    from quorate.hosts.agents.api.agents import Agents
+    from quorate.hosts.agents.runs.runs import Runs
+    from quorate.hosts.client.components import Components
+    from quorate.hosts.client.topics import RemoteTopic
+    from quorate.hosts.health.diagnosis import Health
+    from quorate.hosts.queues.queue import Queue
+
+if "quorate.hosts.host" in sys.modules:  # no later import may block a host; see also `host.py`
+    import_module("quorate.hosts.client.components")
+
+_UNTIL_READY: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 
 
 def connect(
@@ -111,65 +108,35 @@ def connect(
         if type(flag) is not bool:
             raise ConfigError(f"{name}= must be True or False, not {flag!r}")
     dialler = Dialler(hosts, token, ca, silence, discover)
-    return RemoteClient(lambda: _Components(ClusterLink(dialler, timeout, prefer_leader), ttl))
+    return RemoteClient(lambda: _Parts(ClusterLink(dialler, timeout, prefer_leader), ttl))
 
 
-class _Components:
+class _Parts:
+    """A started client. It builds its components when a call first needs one of them."""
+
     def __init__(self, link: ClusterLink, ttl_s: float) -> None:
         label_log_records()
         self.link = link
-        transport = self.transport = RemoteTransport(link)
-        self.kv = KV(transport)
-        self.leases = Leases(transport, session_ttl_s=ttl_s)
-        link.holds_lease_under = self.leases.holds_shorter_than
-        self.registry = Registry(transport, self.leases)
-        # Each claim has its own lease. After a failover, the old host may submit an acquire after
-        # the new host has submitted the release. Only ending the lease then frees the lock.
-        process = process_name()
-        self.claims = Claims(transport, self.leases, ttl_s, name=process)
-        self.guards = Guards(transport, self.leases)
-        self.owners = OwnerLeases(transport, "(a client)", ttl_s)
-        self.runs = RemoteRuns(transport)
-        self.calls = RemoteCalls(transport, self.runs)
-        suspects = CrashIsolation()
-        self.jobs = RemoteJobs(transport, suspects)
-        self.groups = RemoteGroups(transport, self.leases, suspects)
-        self.agents = RemoteAgents(transport, self.calls, self.owners, self.jobs, self.groups)
-        link.on_connected = lambda: (
-            self.leases.on_leader(),
-            self.owners.granted.on_leader(),
-            self.jobs.on_connected(),
-        )
-        link.on_new_group = self._on_new_group
+        self.transport = RemoteTransport(link)
+        self.kv = KV(self.transport)
+        self._ttl_s = ttl_s
+        self._components: Components | None = None
+        self._building = threading.Lock()
 
-    def _on_new_group(self) -> None:
-        # A restored group may still have these leases, but not what was done under them since.
-        self.leases.lose_all(NEW_GROUP)
-        self.owners.granted.lose_all(NEW_GROUP)
-        self.guards.on_new_group()
-        self.groups.on_new_group()
+    @property
+    def components(self) -> Components:
+        # Every lease belongs to a component, so this import cannot delay a renewal.
+        if self._components is None:
+            from quorate.hosts.client.components import Components
+
+            with self._building:  # a handle may be made in any thread
+                self._components = self._components or Components(self.transport, self._ttl_s)
+        return self._components
 
     async def close(self) -> None:
         try:
-            self.leases.keepers.cancel()  # first, so that no new work is sent to this process
-            await asyncio.gather(self.jobs.workers.drain(), self.groups.drain())
-            self.jobs.workers.close()
-            self.groups.stop()
-            await self.calls.stop()
-            if self.link.connection is None:  # not connected, so the leases are left to expire
-                await self.link.close()
-            await self.guards.stop(give_up=True)
-            await self.owners.leave(GIVE_UP_S)
-            with suppress(QuorateError):
-                await self.leases.revoke_session(timeout=GIVE_UP_S)
-            self.owners.stop()
-            await self.owners.wait_stopped()
-            acquired = list(self.claims.acquired.values())
-            await self.leases.stop()
-            for lease in acquired:  # their holders have been told that they are lost
-                self.leases.drop(lease)
-            await asyncio.sleep(0)  # let the cancelled lock holders release their locks
-            await self.claims.stop()
+            if self._components is not None:
+                await self._components.close()
         finally:
             self.transport.failures.flush()
             await self.link.close()
@@ -178,9 +145,9 @@ class _Components:
 class RemoteClient(Client):
     """The client that `connect` returns. `Client` documents the methods."""
 
-    def __init__(self, make: Callable[[], _Components]) -> None:
+    def __init__(self, make: Callable[[], _Parts]) -> None:
         self._make = make
-        self._made: _Components | None = None
+        self._made: _Parts | None = None
         self._stopping: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -201,7 +168,7 @@ class RemoteClient(Client):
         await run_to_completion(self._stopping)
 
     @property
-    def _parts(self) -> _Components:
+    def _parts(self) -> _Parts:
         if self._made is None:
             raise UsageError("this client was not started: use `async with` or `start()`")
         return self._made
@@ -212,35 +179,43 @@ class RemoteClient(Client):
 
     @property
     def registry(self) -> Registry:
-        return self._parts.registry
+        return self._parts.components.registry
 
     @property
     def leases(self) -> Leases:
-        return self._parts.leases
+        return self._parts.components.leases
 
     @property
     def agents(self) -> Agents:
-        return self._parts.agents
+        return self._parts.components.agents
 
     @property
     def runs(self) -> Runs:
-        return self._parts.runs
+        return self._parts.components.runs
 
     @property
     def _claims(self) -> Claims:
-        return self._parts.claims
+        return self._parts.components.claims
 
     @property
     def _guards(self) -> Guards:
-        return self._parts.guards
+        return self._parts.components.guards
 
     def _queue(self, *args: Any, **options: Any) -> Queue[Any]:
-        return Queue(self._parts.transport, cast(Any, self._parts.jobs), *args, **options)
+        from quorate.hosts.queues.queue import Queue
+
+        return Queue(
+            self._parts.transport, cast(Any, self._parts.components.jobs), *args, **options
+        )
 
     def _topic(self, name: str, kind: Any, **limits: float | None) -> RemoteTopic:
-        return RemoteTopic(self._parts.groups, name, kind, **limits)
+        from quorate.hosts.client.topics import RemoteTopic
+
+        return RemoteTopic(self._parts.components.groups, name, kind, **limits)
 
     def store(self, name: str, **options: Any) -> Store:
+        from quorate.hosts.client.stores import RemoteStore, RemoteTypedStore
+
         if options.pop("merge", None) is not None:
             raise refusal("store(merge=)")
         kind = options.pop("type", None)
@@ -248,18 +223,22 @@ class RemoteClient(Client):
         return store if kind is None else RemoteTypedStore(store, kind)
 
     def session(self, token: bytes | None = None) -> Session:
+        from quorate.hosts.client.stores import RemoteSession
+
         return RemoteSession(self._parts.transport, token)
 
     async def ready(self, timeout: float = 10.0) -> None:
         await self._parts.transport.once.again(
             lambda left_s: self._parts.link.read("group.ready", left_s),
             timeout=timeout,
-            retry=ALWAYS,
+            retry=_UNTIL_READY,
         )
 
     async def health(
         self, *, timeout: float | None = None, retry: Retry | int | None = None
     ) -> Health:
+        from quorate.hosts.health.diagnosis import health_of
+
         verdict = await self._parts.transport.once.again(
             lambda left_s: self._parts.link.read("health", left_s), timeout=timeout, retry=retry
         )
@@ -274,6 +253,8 @@ class RemoteClient(Client):
         request_id: str | None = None,
         **fields: Any,
     ) -> Any:
+        from quorate.hosts.api import table
+
         link, once = self._parts.link, self._parts.transport.once
         declared = table.callable_by_name(operation)
         send = link.change if declared.writes else link.read
@@ -284,8 +265,7 @@ class RemoteClient(Client):
         )
 
     def statistics(self) -> dict[str, Any]:
-        parts = self._parts
-        return {**parts.link.statistics(), "leases": parts.leases.statistics()}
+        return {**self._parts.link.statistics(), "leases": self.leases.statistics()}
 
     cache = refusing("cache")
     backup = refusing("backup")

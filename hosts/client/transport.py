@@ -14,12 +14,11 @@ from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import UsageError
-from quorate.core.group.group import ID_BITS
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.request_id_release import FORGET_TIMEOUT_S
 from quorate.core.group.submitter import Applied
-from quorate.core.group.transport import check_timeout
+from quorate.core.group.transport import ID_BITS, check_timeout
 from quorate.core.group.wait_queue import ClaimId, ClaimLease
 from quorate.core.group.watch import Watch
 from quorate.core.machine import commands

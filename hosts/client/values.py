@@ -8,34 +8,36 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cache
+from importlib import import_module
 from typing import Any, Final
 
-from quorate.consistency.store.levels import Bounded
-from quorate.consistency.store.receipts import Entry, Version
-from quorate.consistency.store.tokens import Past
 from quorate.core import codec
 from quorate.core.errors import AgentError, LimitExceeded, QuorateError, Unreadable, UsageError
-from quorate.core.machine import records
 from quorate.core.old_releases import UNSUPPORTED, Unsupported
 from quorate.core.pagination import Page
 from quorate.core.typed.details import MarkedValue
 from quorate.core.value_checks import has_naive_time
-from quorate.hosts.agents.api.listing import AgentInfo
-from quorate.hosts.agents.directory.directory import Location
-from quorate.hosts.agents.runs.schedules import Schedule
-from quorate.hosts.agents.runs.watch import Progress
 from quorate.hosts.client.frames import BODY_BYTES_MAX, OLD_BODY_BYTES_MAX
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of, error_parts
 
-RECORDS: Final[dict[str, Any]] = {
-    kind.__name__: kind
-    for kind in (
-        *(records.KvRecord, records.Registration, records.ElectionRecord, records.Claimant),
-        *(records.AgentRecord, records.Event, AgentInfo, Location, Progress, Schedule),
-        *(Bounded, Entry, Version, Past, records.LockRecord),
-    )
+RECORDS: Final = {
+    **dict.fromkeys(
+        ("KvRecord", "Registration", "ElectionRecord", "Claimant", "AgentRecord", "Event"),
+        "quorate.core.machine.records",
+    ),
+    "LockRecord": "quorate.core.machine.records",
+    "AgentInfo": "quorate.hosts.agents.api.listing",
+    "Location": "quorate.hosts.agents.directory.directory",
+    "Progress": "quorate.hosts.agents.runs.watch",
+    "Schedule": "quorate.hosts.agents.runs.schedules",
+    "Bounded": "quorate.consistency.store.levels",
+    "Entry": "quorate.consistency.store.receipts",
+    "Version": "quorate.consistency.store.receipts",
+    "Past": "quorate.consistency.store.tokens",
 }
+"""The module of each class. Whatever asks for a record has imported that module already."""
 DETAILS: Final = (
     "outcome",
     "holder",
@@ -88,7 +90,8 @@ def _packed(value: Any, depth: int, encode: Encode) -> Any:
     if kind in _SCALARS:
         return value
     name = kind.__name__
-    if depth < PARTS_DEPTH_MAX and (kind is tuple or kind is list or RECORDS.get(name) is kind):
+    has_parts = kind is tuple or kind is list or RECORDS.get(name) == kind.__module__
+    if has_parts and depth < PARTS_DEPTH_MAX:
         # Most parts are scalars, which are not worth a call each.
         return [name] + [
             one if type(one) in _SCALARS else _packed(one, depth + 1, encode) for one in value
@@ -138,4 +141,9 @@ def _unpacked(packed: Any) -> Any:
     made = [part if type(part) in _SCALARS else _unpacked(part) for part in parts]
     if kind == "TakenBack":
         return TakenBack(*made)
-    return made if kind == "list" else tuple(made) if kind == "tuple" else RECORDS[kind](*made)
+    return made if kind == "list" else tuple(made) if kind == "tuple" else _record(kind)(*made)
+
+
+@cache
+def _record(name: str) -> Any:
+    return getattr(import_module(RECORDS[name]), name)

@@ -24,13 +24,9 @@ from quorate.core.group.mirror import Followed
 from quorate.core.pagination import Page
 from quorate.core.public_api import internal_names
 from quorate.core.tasks import shield
-from quorate.hosts.agents.messaging.invocation import Invocation
-from quorate.hosts.agents.messaging.proxy import knows
 from quorate.hosts.queues import sigterm
-from quorate.hosts.queues.queue import Queue
 from quorate.hosts.sync.bridge import Block, Bridge
-from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade
-from quorate.hosts.topics.topic import TopicWatch
+from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases
 
 Again = Callable[[], "Handle"]
 
@@ -79,7 +75,7 @@ class Handle:
         bridge, facade = self._here()
         given = [one._here()[1] if isinstance(one, Handle) else one for one in args]
         named = {key: _facades_of(one) for key, one in kwargs.items()}
-        if name in ("work", "take") and issubclass(type(facade), Queue | TopicWatch):
+        if name in ("work", "take") and own_bases(facade.__class__) & {"Queue", "TopicWatch"}:
             sigterm.install()  # the loop's thread cannot install signal handlers
         if name in TAKE_WORK:
             given = [in_threads(one) for one in given]
@@ -93,7 +89,7 @@ class Handle:
             if isinstance(made, Budget):
                 return await made.__aenter__(), False
             if inspect.iscoroutine(made) or (
-                isinstance(made, Invocation) and not knows(facade, name)
+                "Invocation" in own_bases(made.__class__) and not _knows(facade, name)
             ):
                 made = await made
                 return made, isinstance(made, Followed)
@@ -117,6 +113,12 @@ class Handle:
 def unwrap(handle: Any) -> tuple[Bridge, Any]:
     """Return a handle's bridge and async object, for an adapter that runs its own coroutines."""
     return handle._here()
+
+
+def _knows(facade: Any, name: str) -> bool:
+    from quorate.hosts.agents.messaging.proxy import knows  # loaded with the first proxy
+
+    return knows(facade, name)
 
 
 def _facades_of(given: Any, depth: int = 2) -> Any:
@@ -210,7 +212,9 @@ class _Stepped(Handle):
             UsageError: This stream does not accept a timeout.
         """
         bridge, facade = self._here()
-        if timeout is not None and isinstance(facade, AsyncGenerator | Invocation):
+        if timeout is not None and (
+            isinstance(facade, AsyncGenerator) or "Invocation" in own_bases(facade.__class__)
+        ):
             raise UsageError("a timeout would end this stream: only watches and queues take one")
         try:
             return shown(bridge, bridge.run(lambda: _within(timeout, anext(facade))))

@@ -13,7 +13,6 @@ from functools import lru_cache, update_wrapper
 from typing import Any, Final
 
 from quorate.core.retry import Retry
-from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.user_code.call_user_code import call_in_thread
 
 WITHOUT_COROUTINES: Final = frozenset(
@@ -37,6 +36,14 @@ def is_facade(cls: type) -> bool:
     )
 
 
+@lru_cache(maxsize=1024)
+def own_bases(cls: type) -> frozenset[str]:
+    """Return the names of quorate's classes that a class is or inherits. It imports none."""
+    return frozenset(
+        base.__name__ for base in cls.__mro__ if base.__module__.startswith("quorate.")
+    )
+
+
 class _InThread:
     """Runs a function in a thread. It keeps the function's annotations and compares by it."""
 
@@ -56,7 +63,7 @@ class _InThread:
 
 def in_threads(given: Any) -> Any:
     """Wrap an argument of a `TAKE_WORK` method so that its function runs in a thread."""
-    if isinstance(given, Stage):
+    if "Stage" in own_bases(given.__class__):
         stage = copy(given)
         stage.fn = _InThread(given.fn)
         return stage
