@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from quorate.bench import paired_ratios
 from quorate.bench.cases import headline
@@ -26,8 +27,15 @@ from quorate.chaos.process.errors import ChildFailed
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 STEP_WORKER = Path(__file__).with_name("step_worker.py")
-STEPS = {"step": "sequential", "gathered step": "gather"}
-"""The method of the step worker, by the name of the case."""
+STEPS: dict[str, tuple[str, dict[str, Any]]] = {
+    "step": ("run", {"method": "sequential"}),
+    "gathered step": ("run", {"method": "gather"}),
+    "model, 10 KB": ("model", {"kilobytes": 10, "callers": 1, "seconds": 0.5}),
+    "model, 100 KB": ("model", {"kilobytes": 100, "callers": 1, "seconds": 1}),
+    "first put": ("first_put", {"api": "async"}),
+    "first put, sync": ("first_put", {"api": "sync"}),
+}
+"""The command of the step worker and its arguments, by the name of the case."""
 LOADS = {
     f"{case.name}, {case.callers}": case
     for cases in headline.ROUNDS
@@ -58,7 +66,7 @@ async def _start(stack: AsyncExitStack, tree: Path, name: str) -> Burst:
         stack.push_async_callback(child.kill)
 
         async def steps() -> dict[str, float]:
-            return {CPU: await child.call("run", method=STEPS[name])}
+            return {CPU: await child.call(STEPS[name][0], **STEPS[name][1])}
 
         return steps
     group = headline.HeadlineGroup()
@@ -107,7 +115,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         baseline = Path(folder).resolve()
         try:
             export(args.commit, baseline)
-            for name in args.only or STEPS:
+            for name in args.only or ("step", "gathered step"):
                 for field, ratio in asyncio.run(compare(baseline, name, args.pairs)).items():
                     verdict = "reached" if round(ratio["value"], 2) <= args.limit else "missed"
                     check = (f"at most {args.limit:g}", verdict) if field == CPU else ("", "")

@@ -1,4 +1,4 @@
-"""Measures the processor time of a durable step on one host.
+"""Measures the processor time of durable steps on one host, and of a client's start.
 
 `commits` runs this file against other commits too, so it uses only what the releases have. The
 arguments are the data folder, and the source tree that quorate must come from.
@@ -7,15 +7,29 @@ arguments are the data folder, and the source tree that quorate must come from.
 from __future__ import annotations
 
 import asyncio
+import subprocess
 import sys
 import time
 from pathlib import Path
 
 import quorate
+from quorate.bench.load.orders import run_orders
+from quorate.bench.workers.orders import Checkout
 from quorate.chaos.process.worker import Command, serve
 
 STEPS_PER_RUN = 100
 GATHERED = 10
+CLIENT = """
+import asyncio, sys, time, quorate
+async def main():
+    async with quorate.connect(sys.argv[1]) as cluster:
+        await cluster.kv.put("colour", "green")
+        print(time.process_time())
+if sys.argv[2] == "async":
+    sys.exit(asyncio.run(main()))
+quorate.sync.connect(sys.argv[1]).kv.put("colour", "green")
+print(time.process_time())
+"""
 
 
 async def _echo(number: int) -> int:
@@ -40,8 +54,9 @@ class Stepper(quorate.Agent):
 
 
 async def _serve(folder: str) -> None:
-    async with quorate.Host.open(folder) as host:
+    async with quorate.Host.open(folder, admin="127.0.0.1:0") as host:
         stepper = await host.agents.start(Stepper, "stepper")
+        checkout = await host.agents.start(Checkout, "checkout")
 
         async def run(command: Command) -> float:
             """Return the seconds per step, over all threads and with the run's start and end."""
@@ -49,7 +64,18 @@ async def _serve(folder: str) -> None:
             await (await host.runs.start(getattr(stepper, command["method"])()))
             return (time.process_time() - began_s) / STEPS_PER_RUN
 
-        await serve({"run": run})
+        async def model(command: Command) -> float:
+            """Return the seconds per run of three steps that pass on an order."""
+            began_s = time.process_time()
+            load = await run_orders(command, lambda _, order: checkout.process(order, 3))
+            return (time.process_time() - began_s) / load["calls"]
+
+        async def first_put(command: Command) -> float:
+            """Return the seconds that a new process takes until its first put has returned."""
+            client = [sys.executable, "-Pc", CLIENT, str(host.admin_address), command["api"]]
+            return float(await asyncio.to_thread(subprocess.check_output, client))
+
+        await serve({"run": run, "model": model, "first_put": first_put})
 
 
 if __name__ == "__main__":
