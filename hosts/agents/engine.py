@@ -369,8 +369,8 @@ class AgentEngine:
             waiting = [name for name, agent in self.live.items() if agent.mailbox.parked]
             lease = parts.lease.lease
             remaining = lease and self._group.machine.agents_on_count(lease)
-            if parts.drain.leaves_dormant:  # their messages are sent back in the same way
-                waiting += [agent.name for agent in self._group.machine.agents(limit=1)]
+            if remaining and parts.drain.leaves_dormant:  # their senders resend too
+                waiting += [agent.name for agent in self._group.machine.agents_on(lease, limit=1)]
             await parts.activations.close()
             if remaining > directory.BATCH_AGENTS or (remaining and parts.drain.leaves_dormant):
                 parts.activations.crashes.report_survival(lease)

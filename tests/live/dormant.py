@@ -32,7 +32,7 @@ class Cart(quorate.Agent):
 
 async def seconds_until(condition):
     began = time.monotonic()
-    while not await condition():
+    while not await condition():  # noqa: ASYNC110
         await asyncio.sleep(0.5)
     return time.monotonic() - began
 

@@ -46,7 +46,7 @@ from quorate.hosts.agents.api import listing
 from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.agents.api.listing import AgentInfo, AgentPages
 from quorate.hosts.agents.api.start_plans import START_S, Blueprint
-from quorate.hosts.agents.directory.directory import Location
+from quorate.hosts.agents.directory.directory import PLACEMENT_WAIT_S, Location
 from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, oldest_first
 from quorate.hosts.agents.messaging.proxy import AgentProxy
@@ -1033,17 +1033,17 @@ class Agents(PublicApi):
         def catch_up() -> Awaitable[None]:
             return self._remote.catch_up(self._until(None))
 
-        scan = partial(self._read_placed, read)
+        async def scan(after: str) -> Page[AgentInfo]:
+            """Read a page, once the dormant agents of a host that has gone have a new one."""
+            if status != "recovering" and self._directory.has_ended_leases():
+                machine, anywhere = self._group.machine, wanted._replace(host=None, status=None)
+                records = machine.agents(prefix, pattern=pattern, limit=size, after=after)
+                names = [record.name for record in records if anywhere.matches(self._info(record))]
+                await self._directory.wait_placed(names, self._until(None))
+            return read(after)
+
         read_async = scan if wanted.is_empty else partial(listing.fill, scan, limit)
         return AgentPages(read, catch_up, after, read_async, limit=limit, method="agents.list")
-
-    async def _read_placed(
-        self, read: Callable[[str], Page[AgentInfo]], after: str
-    ) -> Page[AgentInfo]:
-        """Read a page, once its dormant agents of a host that has gone have a new host."""
-        page = read(after)
-        names = [agent.name for agent in page if agent.status == "recovering"]
-        return read(after) if await self._directory.wait_placed(names, self._until(None)) else page
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._location(record)
@@ -1160,8 +1160,15 @@ class Agents(PublicApi):
             Unavailable: The agent's host did not answer in time.
         """
         until = self._until(timeout)
-        record, _ = await self._found(name, until)
-        return await self._remote.state(name, record, limit, until)
+        while True:
+            record, _ = await self._found(name, until)
+            try:
+                return await self._remote.state(name, record, limit, until)
+            except NotCommitted:  # it may be moving
+                has_moved = self._directory.lookup(name) != record
+                deadline = min(until, self._now() + PLACEMENT_WAIT_S)
+                if not (has_moved or await self._directory.wait(name, deadline)):
+                    raise
 
     async def update_meta(
         self,

@@ -17,6 +17,7 @@ from quorate.core.machine.records import AgentRecord
 from quorate.core.tasks import resolve
 from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
 from quorate.hosts.model.classes import Classes
+from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.model.former_names import is_script_alias
 
 CACHED_RECORDS_MAX: Final = 32_768
@@ -217,13 +218,20 @@ class Directory:
 
     # --- agents whose host has gone ---------------------------------------------------------------
 
+    def has_ended_leases(self) -> bool:
+        """Return whether any agent is bound to a lease that has ended."""
+        machine = self._group.machine
+        return any(machine.lease(lease) is None for lease, _ in machine.agent_leases())
+
     def is_in_backlog(self, name: str) -> bool:
-        """Return whether an agent is one of many that the leader has yet to place again."""
+        """Return whether an agent waits behind many others, or was left to the leader."""
         record, machine = self.peek(name), self._group.machine
         if record is None or not record.lease or self.runs(record) or record.status == "failed":
             return False
-        is_ended = machine.lease(record.lease) is None
-        return is_ended and machine.agents_on_count(record.lease) > BATCH_AGENTS
+        if machine.lease(record.lease) or missing_class(self._hosts.rows.values(), record):
+            return False
+        is_many = machine.agents_on_count(record.lease) > BATCH_AGENTS
+        return is_many or has_survived(machine, record.lease)
 
     def _want(self, name: str) -> None:
         """Ask the leader to place an agent next. Whoever waits for it asks again."""
@@ -237,8 +245,8 @@ class Directory:
             for at in range(0, len(names), BATCH_AGENTS):
                 self._group.requests.notify(leader, WANTED, names[at : at + BATCH_AGENTS])
 
-    async def wait_placed(self, names: Iterable[str], until: float) -> bool:
-        """Have those agents placed now that are in a backlog. Return whether there were any."""
+    async def wait_placed(self, names: Iterable[str], until: float) -> None:
+        """Have those agents placed now that are in a backlog, if there is room."""
         backlog = [name for name in names if self.is_in_backlog(name)]
         for name in backlog:
             self._want(name)
@@ -246,8 +254,7 @@ class Directory:
             limit = min(until, self._group.clock.monotonic() + PLACEMENT_WAIT_S)
             while self.is_in_backlog(name):
                 if not await self.wait(name, limit):
-                    return True
-        return bool(backlog)
+                    return
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -29,6 +29,8 @@ AT_ONCE_MOVES: Final = 32
 MOVE_TIMEOUT_S: Final = 10.0
 AGAIN_S: Final = 0.1
 PAGE_AGENTS: Final = 256
+BACKLOG_VERSION: Final = 11
+"""From this command version, every leader places the agents that are awaited first."""
 DORMANT_S: Final = 1.0
 """How long a host that leaves goes on to move agents that are not in memory."""
 
@@ -88,7 +90,9 @@ class Drain:
 
     async def run(self, until: float, *, is_leaving: bool = False) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
-        dormant_s = 0 if self.leaves_dormant else DORMANT_S if is_leaving else math.inf
+        dormant_s = math.inf
+        if is_leaving and self._group.may_use(BACKLOG_VERSION):
+            dormant_s = 0 if self.leaves_dormant else DORMANT_S
         self.stranded.clear()
         await self.parts.lease.tell(max(0.1, until - self._now()))
         busy: dict[str, asyncio.Task[tuple[int, str]]] = {}
@@ -121,7 +125,7 @@ class Drain:
                 page = [record.name for record in records]
                 after = page[-1] if len(page) == PAGE_AGENTS else ""
             else:
-                self.leaves_dormant = True
+                self.leaves_dormant = lease.is_leaving  # the host may just have decided to stay
                 if self.stranded.issuperset(in_use):
                     break
             names = [name for name in dict.fromkeys([*in_use, *page]) if name not in busy]

@@ -176,6 +176,8 @@ class Balancer:
             for name in [name for name, until in kept.items() if until <= now]:
                 del kept[name]
         pool = self._patient(pool)
+        busy: set[str] = set()
+        is_busy_known = True
         if in_use and sum(n for n, _ in in_use.values()) >= IN_USE_AGENTS_MIN * len(pool.hosts):
 
             def sample(lease: int) -> Iterable[AgentRecord]:
@@ -186,10 +188,17 @@ class Balancer:
             moves, self._levelled_in_use = self._moves(pool, used, self._levelled_in_use, sample)
             if moves:
                 return moves
+            # Moving these for the sake of the numbers would undo that balance.
+            busy = {name for _, names in in_use.values() for name in names}
+            is_busy_known = len(busy) >= sum(count for count, _ in in_use.values())
         if self.failover.backlogs:  # it evens out the numbers by itself
             return []
-        moves, self._levelled = self._moves(pool, counts, self._levelled, self._sample)
-        return moves
+
+        def others(lease: int) -> Iterable[AgentRecord]:
+            return (record for record in self._sample(lease) if record.name not in busy)
+
+        moves, self._levelled = self._moves(pool, counts, self._levelled, others)
+        return [move for move in moves if is_busy_known or move.why != "uneven"]
 
     def _moves(
         self,

@@ -278,6 +278,7 @@ class FailoverPlacer:
         machine, leases, left = self.group.machine, self._ended_leases(), self._left
         self.backlogs = {lease: self.backlogs[lease] for lease in leases if lease in self.backlogs}
         if not only_count:
+            await self._place_wanted()
             for lease in leases:
                 if lease in self.backlogs or machine.agents_on_count(lease) > BATCH_AGENTS:
                     await self._place_busy(lease)

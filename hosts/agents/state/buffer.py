@@ -71,7 +71,7 @@ class Dots:
 class Draft:
     """One turn's pending changes to one CRDT."""
 
-    __slots__ = ("_dots", "_lender", "copy", "delta", "kind", "ops", "stamp")
+    __slots__ = ("_dots", "_follows", "_lender", "copy", "delta", "kind", "ops", "stamp")
 
     def __init__(self, kind: str, dots: Dots) -> None:
         self.kind = kind
@@ -81,13 +81,19 @@ class Draft:
         """The state with all operations applied, created on demand."""
         self._lender: CrdtState | None = None
         """The state of which `copy` is a fork."""
+        self._follows = False
+        """Whether the turn has only changed fields of a map, and so still sees remote updates."""
         self.delta: Crdt | None = None
         self.stamp = 0
 
     def add(self, op: str, args: list[Any], state: CrdtState | None) -> None:
         """Add an operation. On `UsageError`, `LimitExceeded` or `WrongType`, nothing is added."""
         if self.kind in BY_STATE or self.copy is not None:
-            self._do(self.draw(state), op, args)
+            has_field = self.kind == "or_map" and bool(args) and type(args[0]) is str
+            follows = has_field and (self.copy is None or self._follows)
+            copy = self.draw(state)
+            self._follows = follows and self._lender is not None
+            self._do(copy, op, args)
         elif not _surely_done(self.kind, op, args):
             tried = crdts.new(self.kind)
             tried.operate(op, args, 1, tried.dots_needed(op, args), 1)
@@ -108,6 +114,10 @@ class Draft:
 
     def draw(self, state: KeyState | None) -> Crdt:
         """Return the working copy, creating it from `state` if necessary."""
+        lender = self._lender
+        if self._follows and lender and (lender is not state or self not in lender.borrowers):
+            self.release()  # the stored map has changed
+        self._follows = False
         if self.copy is None:
             state = state if isinstance(state, CrdtState) else None
             if state is None or state.kind in COUNTS:

@@ -217,3 +217,24 @@ def test_injected_bug_the_balancer_counts_only_agents(monkeypatch):
     monkeypatch.setattr(balancer, "IN_USE_S", -1)
     with pytest.raises(AssertionError, match="they stayed"):
         run_test(test_the_agents_in_use_are_evened_out_and_then_stay)
+
+
+async def test_agents_that_cannot_move_cause_no_endless_rebalancing():
+    async with carts_on_one() as (_, _, other):
+        busy = [await other.agents.start(Cart, f"busy:{number}") for number in range(45)]
+        history = []
+        for _ in range(100):
+            history.append(await asyncio.gather(*(cart.where() for cart in busy)))
+            await pause(0.5)
+        assert all(hosts == history[-1] for hosts in history[-40:])
+
+
+@pytest.mark.parametrize("wanted", [{}, {"status": "placed"}, {"kind": Cart}])
+async def test_after_a_stop_a_listing_names_live_hosts(wanted):
+    async with carts_on_one() as (cluster, victim, other):
+        await pause(3)
+        await cluster.stop_host(victim)
+        assert backlog(other.agents)
+        assert await other.agents.inspect(CARTS[-1])
+        listed = await other.agents.list(**wanted)
+        assert len(listed) == len(CARTS) and victim not in {agent.host for agent in listed}

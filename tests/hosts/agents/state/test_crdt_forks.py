@@ -10,6 +10,7 @@ import pytest
 
 from quorate.bench.guard.count import WorkCounter
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import sets
 from quorate.consistency.crdt.maps import OrMap
 from quorate.consistency.crdt.overlay import Overlay
@@ -229,3 +230,15 @@ def test_a_host_that_is_not_an_owner_fetches_only_the_field(monkeypatch, is_upgr
 
     run_scenario(scenario())
     assert (max(sizes) < 20) == is_upgraded
+
+
+def test_a_turn_that_has_only_changed_fields_still_sees_a_remote_update():
+    def put(key):
+        return "update", [key, "lww_register", "set", [1]]
+
+    remote, state = crdts.new("or_map"), CrdtState(crdts.new("or_map"), 1)
+    state.merge(CrdtState(remote.operate(*put("early"), 1, 1, 1), 1))
+    draft = Draft("or_map", Dots(2, 1, lambda: 5))
+    draft.add(*put("own"), state)
+    state.merge(CrdtState(remote.operate(*put("late"), 1, 2, 2), 2))
+    assert set(draft.draw(state).value()) == {"early", "own", "late"}
