@@ -12,6 +12,7 @@ from typing import Any, NoReturn, cast
 
 from quorate.consistency.events.event import STRONG, Event, decoded, from_row
 from quorate.consistency.events.event import Keys as LogKeys
+from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.visible_state import View
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.api.agent import Agent
@@ -91,7 +92,9 @@ class _State(AgentState):
     def _level(self) -> str:
         return self._consistency
 
-    async def _view(self, full: str, key: str, options: Any, *, crdt: bool) -> View:
+    async def _view(
+        self, full: str, key: str, options: Any, *, crdt: bool, among: Among = None
+    ) -> View:
         level = read_level(options, self._consistency, key, crdt=crdt)
         return self._snapshot.view(full, strong_only=level == "linearizable")
 

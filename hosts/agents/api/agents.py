@@ -920,13 +920,7 @@ class Agents(PublicApi):
             The location, or None if this host knows no live agent with the name.
         """
         record = self._directory.lookup(name)
-        return None if record is None else self._location(record)
-
-    def _location(self, record: AgentRecord) -> Location:
-        status = record.status
-        if record.lease and not self._directory.runs(record):
-            status = "recovering"
-        return Location(record.host, record.epoch, status)
+        return None if record is None else self._directory.location(record)
 
     async def whereis(self, name: str, *, timeout: float | None = None) -> Location:
         """Ask an agent's host for the agent's location and status.
@@ -1046,7 +1040,7 @@ class Agents(PublicApi):
         return AgentPages(read, catch_up, after, read_async, limit=limit, method="agents.list")
 
     def _info(self, record: AgentRecord) -> AgentInfo:
-        place = self._location(record)
+        place = self._directory.location(record)
         return AgentInfo(
             record.name,
             record.kind,

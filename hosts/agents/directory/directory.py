@@ -91,6 +91,11 @@ class Directory:
         """Return whether the binding's lease is alive, so that its host may run the agent."""
         return record.lease != 0 and self._hosts.is_alive(record.lease)
 
+    def location(self, record: AgentRecord) -> Location:
+        """Return what a binding says about its agent's location."""
+        status = "recovering" if record.lease and not self.runs(record) else record.status
+        return Location(record.host, record.epoch, status)
+
     def has_lease(self, host: str) -> bool:
         """Return whether a host may run agents, as far as is known here."""
         return host in self._hosts.rows
