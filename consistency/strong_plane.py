@@ -23,7 +23,7 @@ from quorate.core.retry import backoff_s
 BACKOFF_FIRST_S = 0.002
 BACKOFF_MAX_S = 0.1
 NEVER_WRITTEN = 0
-ABSENT_KEYS_MAX = 100_000
+ABSENT_KEYS_MAX = 16_384
 """How many keys without a strong record a host remembers, in all stores together."""
 
 

@@ -30,7 +30,7 @@ STATE_TABLES = (KEYS, META, CONFLICTS, MERKLE, DEAD)
 STORES_MAX = 65_000
 REMOVED_MAX_KEYS = 512
 """Keys of a partition that are dropped in one turn of the loop."""
-POINTS_MAX = 400_000
+POINTS_MAX = 32_768
 FORGET_RATIO = 1.05
 """Reads start evicting states once the cache exceeds its limit by this factor."""
 
@@ -214,6 +214,7 @@ class StoreStates:
         self.order.on_removed(key)
         if key in self.candidates:
             self._mark(key, row_key)
+        self._points.pop(key, None)
 
     def remove_some(self, partition: int) -> None:
         """Remove the first `REMOVED_MAX_KEYS` keys of a partition."""

@@ -14,6 +14,7 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.endurance import short_histories
+from quorate.consistency.replica.key_states import StoreStates
 from quorate.consistency.ring import context
 from quorate.hosts.topics.consumer_groups import GroupConsumer
 from tests import churn
@@ -117,3 +118,21 @@ def test_injected_leaks_are_found(monkeypatch):
     found = leaks(run(churn_in_rounds([churn.topics, leak], 4, 1)))
     share = "objects of quorate.hosts.topics.consumer_groups.GroupConsumer"
     assert {share, "rows of kv", "bytes of kv", "tasks", "metric series"} <= found.keys()
+
+
+@pytest.mark.parametrize("has_bug", [False, True], ids=["correct", "injected bug"])
+async def test_a_deleted_key_leaves_no_cached_hash_point(monkeypatch, has_bug):
+    remove = StoreStates.remove
+
+    def remove_and_hash(self, key):
+        remove(self, key)
+        self.point(key)
+
+    if has_bug:
+        monkeypatch.setattr(StoreStates, "remove", remove_and_hash)
+    async with VirtualCluster.local(1, **TIMERS) as cluster:
+        host = cluster.hosts["a"]
+        await churn.stores(host, "key")
+        await asyncio.sleep(QUIET_S)
+        states = host.runtime.stores.replica.key_states.store("eventual")
+        assert ("key" in states._points) == has_bug
