@@ -20,6 +20,10 @@ from quorate.core.machine.limits import REQUESTS_SWEPT_ROWS
 
 TRACKED_IDS_MAX: Final = 32_768
 """Beyond this, the oldest ID is no longer tracked, and so keeps its full lifetime."""
+CROWDED_IDS: Final = 1024
+TRACKED_S: Final = 120.0
+"""Beyond `CROWDED_IDS`, the same happens to the IDs that are still tracked this much later. Their
+callers have probably gone without releasing them."""
 FORGET_DELAY_S: Final = 0.25
 """Records are collected for this long, so that one command or message deletes many."""
 FORGET_TIMEOUT_S: Final = 60.0
@@ -42,6 +46,8 @@ class RequestTracker:
         self._scheduler = scheduler
         self._requests = OrderedDict[str, _Request]()
         self._due: dict[Forget, list[Any]] = {}
+        self._aging: list[str] = []
+        """The IDs that were tracked when the current period began."""
 
     def track(self, request_id: str | None, *, is_remote: bool = False) -> None:
         """Start to track a request ID, so that its records can be deleted early.
@@ -55,6 +61,13 @@ class RequestTracker:
             self._requests[request_id] = _Request(int(is_remote), [])
             if len(self._requests) > TRACKED_IDS_MAX:
                 self._requests.popitem(last=False)
+            if len(self._requests) > CROWDED_IDS and not self._aging:
+                self._aging = list(self._requests)
+                self._scheduler.call_later(TRACKED_S, self._drop_aged)
+
+    def _drop_aged(self) -> None:
+        while self._aging:
+            self._requests.pop(self._aging.pop(), None)
 
     def add_record(self, request_id: str | None, forget: Forget, record: object) -> None:
         """Register a record that is stored under a request ID.

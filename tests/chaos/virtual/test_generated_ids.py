@@ -229,6 +229,26 @@ async def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.Monke
         assert stored_ids(cluster) == (0, 3)
 
 
+@pytest.mark.runner(run=run)
+@pytest.mark.parametrize(("crowded", "left"), [(2, 1), (10**9, 4)], ids=["correct", "injected bug"])
+async def test_ids_that_nobody_releases_leave_memory(
+    monkeypatch: pytest.MonkeyPatch, crowded: int, left: int
+) -> None:
+    monkeypatch.setattr(request_id_release, "CROWDED_IDS", crowded)
+    tracker = RequestTracker(asyncio.get_running_loop())
+    forgotten: list[str] = []
+    for request_id in ("of a client", "that has", "gone"):
+        tracker.track(request_id, is_remote=True)
+    await asyncio.sleep(request_id_release.TRACKED_S - 1)
+    tracker.track("recent", is_remote=True)
+    tracker.add_record("recent", forgotten.extend, "its record")
+    await asyncio.sleep(2)
+    assert len(tracker._requests) == left
+    tracker.release(["recent"])
+    await asyncio.sleep(1)
+    assert forgotten == ["its record"]
+
+
 WRITES: dict[str, Callable[[quorate.Host, str], Call]] = {
     "namespace": lambda host, name: partial(host.kv.namespace(name).put, "key", 1),
     "txn": lambda host, name: partial(host.kv.namespace(name).txn, quorate.Then(quorate.get("k"))),
