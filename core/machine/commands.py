@@ -29,7 +29,7 @@ from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 # 10 shares a batch of jobs among the idle workers, and adds `increment` and a `finish_job` token.
 # 11 lets a put of jobs fill one process after another, and a transaction compare a value by hash.
 # With it, every member also honours the `min_version` of calls and runs, and a job that has failed
-# records when its first attempt began.
+# records when its first attempt began. Dead-lettered jobs have an index.
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
 JOBS_VERSION: Final = 6
@@ -55,6 +55,7 @@ FOLLOWS_VERSION: Final = 11
 FIRST_ATTEMPT_VERSION: Final = 11
 CLASS_REQUIREMENT_VERSION: Final = 11
 STAGE_NAMES_VERSION: Final = 11
+FAILED_INDEX_VERSION: Final = 11
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import sys
+from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
@@ -531,19 +532,36 @@ class Jobs:
         """Return a page of jobs in ID order, and the cursor of the next page."""
         queue, jobs, budget = checks.name(queue), list[View](), PageBudget(limit, PAGE_BYTES)
         checks.listing(status, limit)
-        group = self._group
-        await group.read_point("linearizable", left_s)
-        while rows := group.machine.jobs.rows(queue, after, CHECK_ROWS):
-            for after, row in rows:
-                if status in ("", row.status) and (job := group.machine.jobs.get(queue, after)):
-                    view = self._view(queue, after, *job)
+        await self._group.read_point("linearizable", left_s)
+        for ids in self._listed_ids(queue, status, after):
+            for id_ in ids:
+                job = self._group.machine.jobs.get(queue, id_)
+                if job and status in ("", job[0].status):
+                    view = self._view(queue, id_, *job)
                     if not budget.take(view):
                         return jobs, jobs[-1]["id"]
                     jobs.append(view)
                     if len(jobs) == limit:
-                        return jobs, after
+                        return jobs, id_
             await asyncio.sleep(0)
         return jobs, None
+
+    def _listed_ids(self, queue: str, status: str, after: str) -> Iterator[list[str]]:
+        """Yield the IDs of the jobs with a status in order, in batches of bounded cost."""
+        group = self._group
+        ids, after = group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
+        yield ids  # where the status is common, this fills a page
+        if (
+            after
+            and status
+            and (indexed := group.machine.jobs.indexed_ids(queue, status)) is not None
+        ):
+            for start in range(bisect_right(indexed, after), len(indexed), CHECK_ROWS):
+                yield indexed[start : start + CHECK_ROWS]
+            return
+        while after:
+            ids, after = group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
+            yield ids
 
     async def describe(self, left_s: float, queue: str) -> dict[str, Any]:
         await self._group.read_point("linearizable", left_s)

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from itertools import islice
+from typing import Any, Final
 
+from quorate.core import codec
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import HEAD_READ_ROWS
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules, unset_options
-from quorate.core.machine.jobs.queue import ResultBatch, Waiter
+from quorate.core.machine.jobs.queue import NO_KEY, ResultBatch, Waiter
 from quorate.core.machine.jobs.stage_names import names_of
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
+
+INDEXED_JOBS_MAX: Final = 4096
+"""The most jobs, and rows of one index, that `indexed_ids` reads."""
 
 
 class JobReads:
@@ -58,6 +63,63 @@ class JobReads:
         if old.may_remain:
             jobs = sorted(jobs + old.rows(queue, after, limit), key=lambda job: job[0])[:limit]
         return jobs
+
+    def scan_ids(self, queue: str, status: str, after: str, limit: int) -> tuple[list[str], str]:
+        """Examine up to `limit` jobs with IDs after `after`.
+
+        Returns:
+            The IDs of those with this status, or of all if it is empty, and the last ID that was
+            examined. That is empty if there was none.
+        """
+        if self._table.old.may_remain:
+            rows = self.rows(queue, after, limit)
+            ids = [id_ for id_, row in rows if status in ("", row.status)]
+            return ids, rows[-1][0] if rows else ""
+        prefix = job_rows.RECORD + f"{queue}*".encode()
+        start = prefix + after.encode() + b"\0"
+        page = self._store.scan(JOBS, start, prefix_stop(prefix), limit=limit)
+        keys = [key for key, record in page if status in ("", job_rows.status_of(record))]
+        last = page[-1][0][len(prefix) :].decode() if page else ""
+        return [key[len(prefix) :].decode() for key in keys], last
+
+    def indexed_ids(self, queue: str, status: str) -> list[str] | None:
+        """Return the sorted IDs of all jobs with a status, or None if that needs a scan."""
+        table = self._table
+        if table.old.may_remain:
+            return None
+        running = [id_ for name, id_ in table.running if name == queue]
+        if status == "running":
+            return sorted(running)
+        state = table.queue(queue)
+        counts = {"waiting": state.depth - len(running), "failed": state.failed}
+        count = counts.get(status, state.rows - state.depth - state.failed)
+        if count > INDEXED_JOBS_MAX:
+            return None
+        # An index may have stale rows, or lack some. The count proves that no job is missing.
+        ids: set[str] = set()
+        for id_ in islice(self._candidates(queue, status), 2 * INDEXED_JOBS_MAX if count else 0):
+            record = self._store.get(JOBS, job_rows.RECORD + state.prefix + id_.encode())
+            if record is not None and job_rows.status_of(record) == status:
+                ids.add(id_)
+                if len(ids) == count:
+                    break
+        return sorted(ids) if len(ids) == count else None
+
+    def _candidates(self, queue: str, status: str) -> Iterator[str]:
+        """Iterate over the IDs in the indexes that can have jobs with this status."""
+        place, index = f"{queue}*".encode(), self._table.index
+        if status != "done":
+            prefix = (job_rows.FAILED if status == "failed" else job_rows.READY) + place
+            # A ready job's ID follows its stage, key digest, priority and time.
+            start = len(prefix) + (0 if status == "failed" else 1 + len(NO_KEY) + 1 + 8)
+            yield from (key[start:].decode() for key in index.keys(prefix, limit=INDEXED_JOBS_MAX))
+        for key in index.keys(job_rows.DUE, limit=INDEXED_JOBS_MAX):
+            subject = key[len(job_rows.DUE) + 8 :]
+            if subject.startswith(place):
+                yield subject[len(place) :].decode()
+            elif status == "done" and subject.startswith(b"*"):
+                name, ids = codec.loads(index.get(key) or b"")
+                yield from ids if name == queue else ()
 
     def rules(self, queue: str) -> QueueRules:
         return self._table.queue(queue).rules

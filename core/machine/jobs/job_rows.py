@@ -290,6 +290,8 @@ AGES: Final = b"a"
 """place, time of the put, ID: the ready jobs that have a key."""
 DUE: Final = b"d"
 """time, and then a job, the place of an empty queue, or `*` and a serial for finished jobs."""
+FAILED: Final = b"f"
+"""job: the failed jobs, except those that failed before `FAILED_INDEX_VERSION`."""
 RECORD: Final = b"j"
 """job"""
 GROUP: Final = b"k"
@@ -319,6 +321,7 @@ _EXTRAS_SIZE: Final = Struct(">xI")
 _APART, _SHARED, _UNCONFIRMED, _ACCEPTED = 1, 2, 4, 8
 """The flags. `_ACCEPTED`: the last token is the only accepted one."""
 _STATUS_CODES: Final = {status: code for code, status in enumerate(STATUSES)}
+_STATUS_OFFSET: Final = 6
 _HEADER_BYTES: Final = _HEADER.size
 _pack, _unpack_from = _HEADER.pack, _HEADER.unpack_from
 
@@ -363,6 +366,11 @@ def decode(record: bytes) -> JobRow:
         expires_ms, names or (), revision,
     )  # fmt: skip
     return make_row(fields)
+
+
+def status_of(record: bytes) -> str:
+    """Return a job's status without decoding its record."""
+    return STATUSES[record[_STATUS_OFFSET]]
 
 
 def inline_value(record: bytes) -> bytes | None:
