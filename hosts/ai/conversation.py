@@ -264,24 +264,24 @@ class Conversation:
         self.last_run = ""
         """The run of the last complete answer."""
 
-    @classmethod
-    def of(cls, base: Mapping[str, Any], events: Mapping[int, Event]) -> Conversation:
-        """Return the conversation that `base` describes, given the events that it lists."""
-        made = cls()
-        made.version, made.stored = base["version"], set(events)
-        made.settings, made.forgotten = base["settings"], base["forgotten"]
+    def restore(self, base: Mapping[str, Any], events: Mapping[int, Event]) -> Iterator[int]:
+        """Fill an empty conversation from `base` and its events, yielding each entry's position."""
+        self.version = base["version"]
+        self.stored = set(events)
+        self.settings = base["settings"]
+        self.forgotten = base["forgotten"]
         for first, last, detail in base["kept"]:
             for number in range(first, last + 1):
-                event, place = events[number] if number else exchange([]), len(made.entries)
+                event, place = events[number] if number else exchange([]), len(self.entries)
                 if "note" in event:
                     event, detail = {**event, "covers": detail}, WHOLE
                 entry = entry_of(event, place)._replace(source=number)
                 if detail != WHOLE:
                     entry = _partial(entry, detail)
                 elif "unfinished" in event:
-                    made._unfinished[place] = entry
-                made.entries.append(entry)
-        return made
+                    self._unfinished[place] = entry
+                self.entries.append(entry)
+                yield place
 
     def base(self, forget: int) -> dict[str, Any]:
         """Describe this conversation, without its first `forget` entries, by event numbers.

@@ -29,6 +29,8 @@ DRAFT: Final = "chat.draft"
 SKIPPED: Final = "chat.skipped"
 """Holds [runs ahead, event] for each question that was stopped while it waited, in order."""
 PAGE_EVENTS: Final = 20
+RESTORED_ENTRIES: Final = 100
+"""The entries of a base that are decoded in one turn of the loop."""
 PATIENT: Final = Retry(1000, delay_max=1, on=Unavailable)
 """Retries through elections, so that a leader change does not fail an answer."""
 ATTEMPTS_MAX: Final = 1000
@@ -78,10 +80,14 @@ class Transcript:
             return Conversation()
         ranges = [(first, last) for first, last, _ in base["kept"] if last]
         events = {n: one for a, b in ranges async for n, one in self._events(a or 1, b)}
+        conversation = Conversation()
         try:
-            return Conversation.of(base, events)
+            for place in conversation.restore(base, events):
+                if (place + 1) % RESTORED_ENTRIES == 0:
+                    await asyncio.sleep(0)
         except KeyError:
             return None
+        return conversation
 
     async def _events(self, first: int, last: int | None) -> AsyncIterator[tuple[int, Event]]:
         log = self._activation.state.events(LOG, consistency="strong")

@@ -207,7 +207,8 @@ def test_a_base_gives_the_same_conversation_as_the_events_it_replaces(seed):
         if rng.random() < 0.2:
             base = conversation.base(rng.randint(0, conversation.window()[0]))
             kept = {n: log[n] for a, b, _ in base["kept"] for n in range(a, b + 1)}
-            rebuilt = Conversation.of(base, kept)
+            rebuilt = Conversation()
+            list(rebuilt.restore(base, kept))
             assert list(rebuilt.history()) == [
                 one for one in conversation.history() if one.number > rebuilt.forgotten
             ]

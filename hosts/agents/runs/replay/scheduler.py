@@ -101,7 +101,7 @@ class BodyScheduler:
         self._on_io = on_io
         self._on_timer = on_timer
         self._ready: list[ReadyCallback] = []
-        self._rounds = self._created = 0
+        self._rounds = self._created = self._next_round = 0
         self._held: list[asyncio.Future[None]] = []
         self._strands: dict[int, BodyTask] = {}
         """The unfinished tasks, by ID."""
@@ -143,9 +143,10 @@ class BodyScheduler:
         ready = ReadyCallback(callback, args, None)
         self._ready.insert(0 if first else len(self._ready), ready)
 
-    def settle(self) -> bool:
+    def settle(self, until: float) -> bool:
         """Run queued callbacks. Returns False if they must go on after a turn of the loop.
 
+        It pauses after a round that ends later than `until`, which changes no count of rounds.
         The hooks stay on the loop until `run_started`, which must follow in the same callback.
         """
         if not self._ready:
@@ -153,11 +154,16 @@ class BodyScheduler:
         if not self._hooks.installed:
             self._hooks.install()
         self.inside = True
+        next_round = self._next_round
+        self._next_round = 0
         try:
-            for _ in range(ROUNDS_AT_ONCE):
+            for number in range(next_round, ROUNDS_AT_ONCE):
                 self._run_round()
                 if not self._ready:
                     return True
+                if self.now() > until:
+                    self._next_round = number + 1
+                    return False
         finally:
             self.inside = False
         self._rounds += ROUNDS_AT_ONCE
