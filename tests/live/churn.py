@@ -5,12 +5,19 @@
 The leader is killed once while it rewrites a file. The exit code is 0 if enough data was written,
 every acknowledged write is there, each data folder is at most twice its live data plus 1 GiB, and a
 backup is at most its live data plus the history's limit.
+
+    python -m tests.live.churn --operations 1000000
+
+This checks memory instead. Clients come and go, and churn one host in this process with small
+values. The exit code is 0 if the resident heap grew by at most 5% in the last quarter of the run.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
+import os
 import random
 import sys
 import tempfile
@@ -19,6 +26,9 @@ from collections import Counter
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
+from unittest.mock import patch
+
+import uvloop
 
 import quorate
 from quorate.bench.plots import style
@@ -43,6 +53,11 @@ SETTLE_S = 150.0
 """Idle time at the end, in which retention passes and files are rewritten."""
 KILLS_MAX = 5
 AGENTS = ("--agents", "tests.churn:Tenant", "--agents", "quorate.ai:Chat")
+CLIENTS = 10
+CLIENT_OPERATIONS = 65
+"""The calls that one client makes in `visit`."""
+HEAP_SAMPLES = 20
+HEAP_GROWTH_MAX_RATIO = 1.05
 
 
 def folder_bytes(folder: Path) -> int:
@@ -218,11 +233,60 @@ async def soak(hosts: ThreeHosts, folder: Path, seconds: float, plot: Path | Non
     return all(verdicts.values())
 
 
+async def use_residents(client: quorate.Client, name: str) -> None:
+    """Pass data that expires through a queue, a topic, an agent and a lock that all stay."""
+    queue = client.queue("resident", ttl=5)
+    await queue.put(name)
+    job = await anext(queue.take(ttl=60))
+    await job.done()
+    for level in ("eventual", "strong"):
+        await client.topic("resident", ttl=5).publish(name, 1, consistency=level)
+    agent = client.agents.get(churn.Tenant, "resident")
+    await agent.write(1, "eventual")
+    run = await client.runs.start(agent.report())
+    await run.send("go", 1)
+    await run
+    async with client.lock("resident", ttl=60):
+        await client.kv.put(name, 1, ttl=5)
+
+
+async def visit(address: str, name: str) -> None:
+    features = [feature for feature in churn.FEATURES if feature is not churn.chats]
+    async with quorate.connect(address, timeout=60) as client:
+        await asyncio.gather(*(feature(client, name) for feature in (*features, use_residents)))
+
+
+async def heap_levels_off(operations: int) -> bool:
+    batches = -(-operations // (HEAP_SAMPLES * CLIENTS * CLIENT_OPERATIONS))
+    sizes: list[int] = []
+    visits = 0
+    async with quorate.Cluster.local(1, admin="127.0.0.1:0", timeout_s=60) as cluster:
+        host = cluster.hosts["a"]
+        await churn.prepare(host)
+        await host.runs.set_retention(churn.RETENTION_S)
+        print("operations  resident MB  Python's blocks")
+        for sample in range(HEAP_SAMPLES + 1):
+            for _ in range(batches if sample else 1):
+                names = [f"thing-{visits + number:07}" for number in range(CLIENTS)]
+                await asyncio.gather(*(visit(host.admin_address, name) for name in names))
+                visits += CLIENTS
+            gc.collect()
+            sizes.append(memory_bytes(os.getpid()))
+            row = visits * CLIENT_OPERATIONS, sizes[-1] / 1e6, sys.getallocatedblocks()
+            print("{:10,} {:12.1f} {:16,}".format(*row), flush=True)
+    quarter = HEAP_SAMPLES // 4
+    return max(sizes[-quarter:]) <= HEAP_GROWTH_MAX_RATIO * max(sizes[:-quarter])
+
+
 def main() -> int:
     parser = argparse.ArgumentParser("python -m tests.live.churn", description=__doc__)
     parser.add_argument("--minutes", type=float, default=20.0, help="how long to write (20)")
     parser.add_argument("--plot", type=Path, metavar="FILE.svg", help="plot disk and memory")
+    parser.add_argument("--operations", type=int, help="check memory over this many operations")
     options = parser.parse_args()
+    if options.operations:
+        with patch.object(churn, "LARGE", bytes(100)):
+            return int(not uvloop.run(heap_levels_off(options.operations)))
     with tempfile.TemporaryDirectory() as name, ThreeHosts(Path(name), *AGENTS) as hosts:
         return int(not asyncio.run(soak(hosts, Path(name), options.minutes * 60, options.plot)))
 
