@@ -55,7 +55,7 @@ FOLLOWS_VERSION: Final = 11
 FIRST_ATTEMPT_VERSION: Final = 11
 CLASS_REQUIREMENT_VERSION: Final = 11
 STAGE_NAMES_VERSION: Final = 11
-FAILED_INDEX_VERSION: Final = 11
+FAILED_VERSION: Final = 11
 RELEASED_VERSION: Final = 3
 """The version that every release supports. Later ones are used once all members support them."""
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import math
 import sys
-from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
@@ -548,20 +547,14 @@ class Jobs:
 
     def _listed_ids(self, queue: str, status: str, after: str) -> Iterator[list[str]]:
         """Yield the IDs of the jobs with a status in order, in batches of bounded cost."""
-        group = self._group
-        ids, after = group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
+        ids, after = self._group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
         yield ids  # where the status is common, this fills a page
-        if (
-            after
-            and status
-            and (indexed := group.machine.jobs.indexed_ids(queue, status)) is not None
-        ):
-            for start in range(bisect_right(indexed, after), len(indexed), CHECK_ROWS):
-                yield indexed[start : start + CHECK_ROWS]
-            return
-        while after:
-            ids, after = group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
+        indexed = self._group.machine.jobs.indexed_ids(queue, status) if after and status else None
+        while after and indexed is None:
+            ids, after = self._group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
             yield ids
+        ids = [id_ for id_ in indexed or () if id_ > after]
+        yield from (ids[start : start + CHECK_ROWS] for start in range(0, len(ids), CHECK_ROWS))
 
     async def describe(self, left_s: float, queue: str) -> dict[str, Any]:
         await self._group.read_point("linearizable", left_s)

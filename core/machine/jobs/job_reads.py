@@ -10,7 +10,13 @@ from quorate.core import codec
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import HEAD_READ_ROWS
 from quorate.core.machine.jobs.job_commands import Cursor
-from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules, unset_options
+from quorate.core.machine.jobs.job_rows import (
+    PRIORITIES,
+    JobRow,
+    QueueRules,
+    status_of,
+    unset_options,
+)
 from quorate.core.machine.jobs.queue import NO_KEY, ResultBatch, Waiter
 from quorate.core.machine.jobs.stage_names import names_of
 from quorate.core.machine.jobs.table import JobTable
@@ -56,13 +62,17 @@ class JobReads:
 
     def rows(self, queue: str, after: str, limit: int) -> list[tuple[str, JobRow]]:
         """Return up to `limit` jobs with IDs after `after`, in the order of their IDs."""
-        prefix, old = job_rows.RECORD + f"{queue}*".encode(), self._table.old
-        start = prefix + after.encode() + b"\0"
-        page = self._store.scan(JOBS, start, prefix_stop(prefix), limit=limit)
-        jobs = [(key[len(prefix) :].decode(), job_rows.decode(record)) for key, record in page]
+        old = self._table.old
+        jobs = [(id_, job_rows.decode(data)) for id_, data in self._records(queue, after, limit)]
         if old.may_remain:
             jobs = sorted(jobs + old.rows(queue, after, limit), key=lambda job: job[0])[:limit]
         return jobs
+
+    def _records(self, queue: str, after: str, limit: int) -> list[tuple[str, bytes]]:
+        prefix = job_rows.RECORD + f"{queue}*".encode()
+        start = prefix + after.encode() + b"\0"
+        page = self._store.scan(JOBS, start, prefix_stop(prefix), limit=limit)
+        return [(key[len(prefix) :].decode(), record) for key, record in page]
 
     def scan_ids(self, queue: str, status: str, after: str, limit: int) -> tuple[list[str], str]:
         """Examine up to `limit` jobs with IDs after `after`.
@@ -72,25 +82,19 @@ class JobReads:
             examined. That is empty if there was none.
         """
         if self._table.old.may_remain:
-            rows = self.rows(queue, after, limit)
-            ids = [id_ for id_, row in rows if status in ("", row.status)]
-            return ids, rows[-1][0] if rows else ""
-        prefix = job_rows.RECORD + f"{queue}*".encode()
-        start = prefix + after.encode() + b"\0"
-        page = self._store.scan(JOBS, start, prefix_stop(prefix), limit=limit)
-        keys = [key for key, record in page if status in ("", job_rows.status_of(record))]
-        last = page[-1][0][len(prefix) :].decode() if page else ""
-        return [key[len(prefix) :].decode() for key in keys], last
+            page = [(id_, row.status) for id_, row in self.rows(queue, after, limit)]
+        else:
+            page = [(id_, status_of(record)) for id_, record in self._records(queue, after, limit)]
+        return [id_ for id_, actual in page if status in ("", actual)], page[-1][0] if page else ""
 
     def indexed_ids(self, queue: str, status: str) -> list[str] | None:
         """Return the sorted IDs of all jobs with a status, or None if that needs a scan."""
-        table = self._table
-        if table.old.may_remain:
+        if self._table.old.may_remain:
             return None
-        running = [id_ for name, id_ in table.running if name == queue]
+        running = [id_ for name, id_ in self._table.running if name == queue]
         if status == "running":
             return sorted(running)
-        state = table.queue(queue)
+        state = self._table.queue(queue)
         counts = {"waiting": state.depth - len(running), "failed": state.failed}
         count = counts.get(status, state.rows - state.depth - state.failed)
         if count > INDEXED_JOBS_MAX:
@@ -99,7 +103,7 @@ class JobReads:
         ids: set[str] = set()
         for id_ in islice(self._candidates(queue, status), 2 * INDEXED_JOBS_MAX if count else 0):
             record = self._store.get(JOBS, job_rows.RECORD + state.prefix + id_.encode())
-            if record is not None and job_rows.status_of(record) == status:
+            if record is not None and status_of(record) == status:
                 ids.add(id_)
                 if len(ids) == count:
                     break

@@ -10,11 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from quorate.core import codec
-from quorate.core.machine.commands import (
-    FAILED_INDEX_VERSION,
-    FIRST_ATTEMPT_VERSION,
-    KEY_ORDER_VERSION,
-)
+from quorate.core.machine.commands import FAILED_VERSION, FIRST_ATTEMPT_VERSION, KEY_ORDER_VERSION
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import Index, IndexRange
 from quorate.core.machine.jobs.job_commands import Cursor
@@ -325,7 +321,7 @@ class JobTable:
             return
         if status == "failed":
             queue.failed += 1
-            if self.version() >= FAILED_INDEX_VERSION:
+            if self.version() >= FAILED_VERSION:
                 self.index.add(job_rows.FAILED + queue.prefix + encoded_id)
             self._fx.job_changes[queue.name].append(id_)
         else:

@@ -49,7 +49,7 @@ async def check_listings(queue):
     examined = {}
     for status in job_rows.STATUSES:
         expected = [job.id for job in everything if job.status == status]
-        with patch.object(job_rows, "status_of", wraps=job_rows.status_of) as status_of:
+        with patch.object(job_reads, "status_of", wraps=job_rows.status_of) as status_of:
             assert [job.id for job in await queue.list(status=status)] == expected
         examined[status] = status_of.call_count
         assert [job.id async for job in queue.list(status=status, limit=2)] == expected
@@ -78,9 +78,9 @@ def test_injected_bug_the_indexes_are_not_used(monkeypatch):
 
 
 async def test_jobs_that_failed_before_the_index_existed_are_listed(monkeypatch):
-    monkeypatch.setattr(table, "FAILED_INDEX_VERSION", 1000)
+    monkeypatch.setattr(table, "FAILED_VERSION", 1000)
     async with mixed_queue("waiting") as queue:
-        monkeypatch.setattr(table, "FAILED_INDEX_VERSION", 0)
+        monkeypatch.setattr(table, "FAILED_VERSION", 0)
         await (await anext(queue.take(ttl=600))).fail("no")
         assert (await check_listings(queue))["failed"] > COMMON_JOBS
 
