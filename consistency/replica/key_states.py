@@ -34,7 +34,7 @@ STATE_TABLES = (KEYS, META, CONFLICTS, MERKLE, DEAD)
 STORES_MAX = 65_000
 REMOVED_MAX_KEYS = 512
 """Keys of a partition that are dropped in one turn of the loop."""
-POINTS_MAX = 400_000
+POINTS_MAX = 32_768
 STATE_HEAP_BYTES = 750
 """The memory of a cached key apart from its bytes and its CRDT, as measured on CPython."""
 SLICE_HEAP_BYTES = 3 << 20

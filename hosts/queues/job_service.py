@@ -531,19 +531,30 @@ class Jobs:
         """Return a page of jobs in ID order, and the cursor of the next page."""
         queue, jobs, budget = checks.name(queue), list[View](), PageBudget(limit, PAGE_BYTES)
         checks.listing(status, limit)
-        group = self._group
-        await group.read_point("linearizable", left_s)
-        while rows := group.machine.jobs.rows(queue, after, CHECK_ROWS):
-            for after, row in rows:
-                if status in ("", row.status) and (job := group.machine.jobs.get(queue, after)):
-                    view = self._view(queue, after, *job)
+        await self._group.read_point("linearizable", left_s)
+        for ids in self._listed_ids(queue, status, after):
+            for id_ in ids:
+                job = self._group.machine.jobs.get(queue, id_)
+                if job and status in ("", job[0].status):
+                    view = self._view(queue, id_, *job)
                     if not budget.take(view):
                         return jobs, jobs[-1]["id"]
                     jobs.append(view)
                     if len(jobs) == limit:
-                        return jobs, after
+                        return jobs, id_
             await asyncio.sleep(0)
         return jobs, None
+
+    def _listed_ids(self, queue: str, status: str, after: str) -> Iterator[list[str]]:
+        """Yield the IDs of the jobs with a status in order, in batches of bounded cost."""
+        ids, after = self._group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
+        yield ids  # where the status is common, this fills a page
+        indexed = self._group.machine.jobs.indexed_ids(queue, status) if after and status else None
+        while after and indexed is None:
+            ids, after = self._group.machine.jobs.scan_ids(queue, status, after, CHECK_ROWS)
+            yield ids
+        ids = [id_ for id_ in indexed or () if id_ > after]
+        yield from (ids[start : start + CHECK_ROWS] for start in range(0, len(ids), CHECK_ROWS))
 
     async def describe(self, left_s: float, queue: str) -> dict[str, Any]:
         await self._group.read_point("linearizable", left_s)
