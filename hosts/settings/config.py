@@ -128,7 +128,6 @@ class Settings(PublicApi):
             this many milliseconds.
         store_dead_after_s: How long a host may be unreachable before its store keys are reassigned
             to other hosts.
-        store_cache_bytes_max: The memory in which all stores and agents' states cache saved keys.
         agents: The agent classes that this host runs, as "module:Class". The program can register
             more. "*" lets users of the admin API import and run any class.
         agent_lease_s: The TTL of the lease under which this host runs agents. Its agents fail over
@@ -147,6 +146,7 @@ class Settings(PublicApi):
             32 MiB. Writes wait while the log frees space, so a small file reduces throughput.
         tune_interpreter: Tune the garbage collector and the thread switch interval for a process
             that runs only a host. The change affects the whole process and is permanent.
+        store_cache_bytes_max: The memory in which all stores and agents' states cache saved keys.
     """
 
     _quorate_hidden = "listed_peers peers_name"
