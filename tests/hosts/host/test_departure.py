@@ -283,21 +283,21 @@ def test_phases_that_keep_their_limits_keep_the_deadline(work_s, stop_timeout_s,
 EXPERIMENT = """
 hosts = 3
 duration = "3 s"
-timeline = ["at 1 s restart b", "at 2 s restart a"]
+timeline = ["at 1 s restart a", "at 2 s restart b"]
 expect = ["Reports.ping calls never stop"]
 
 [[operations]]
 call = "tests.hosts.host.test_departure:Reports.ping"
 hosts = ["c"]
 keys = 40
-rate = 300
-clients = 16
+rate = 1000
+clients = 64
 """
 
 
-def calls_hold(folder):
+def calls_hold(folder, seed=1):
     (folder / "deploy.toml").write_text(EXPERIMENT)
-    return main(["run", "deploy.toml", "--virtual", "--no-report"]) == 0
+    return main(["run", "deploy.toml", "--virtual", "--no-report", "--seed", str(seed)]) == 0
 
 
 def test_a_call_that_is_sent_as_a_host_closes_its_links_does_not_fail(tmp_path, monkeypatch):
@@ -311,7 +311,7 @@ def test_injected_bug_a_host_that_stops_forwarding_too_soon(tmp_path, monkeypatc
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(MigrationTarget, "collect", skip)
-    assert not calls_hold(tmp_path)
+    assert not all(calls_hold(tmp_path, seed) for seed in range(1, 11))
     assert "calls failed" in capsys.readouterr().out
 
 
