@@ -575,7 +575,7 @@ class Chat(Agent):
         return await self._line()
 
     @shared
-    async def view_version(self) -> str:
+    async def read_page_version(self) -> str:
         """Summarise what a page shows, for `ChatApp`, without reading the conversation.
 
         Returns:
@@ -765,7 +765,7 @@ class Chat(Agent):
         await self._page_messages.put(run, message)
 
     @shared
-    async def open_question(self, run: str) -> tuple[Any, Any]:
+    async def read_page_question(self, run: str) -> tuple[Any, Any]:
         """Read all of an unanswered question, for `ChatApp`.
 
         Args:

@@ -328,7 +328,7 @@ async def test_a_client_follows_a_chat(tmp_path, monkeypatch):
             assert host.agents.count() == 0
             chat = host.agents.get(Parrot, "one")
             await chat.say("a b")
-            version = (await chat.view_version()).encode()
+            version = (await chat.read_page_version()).encode()
             await asyncio.to_thread(wait_for, lambda: page.ids[-1] == version, "the change")
             page.closed.set()
             await following

@@ -40,7 +40,7 @@ async def changes(chat: Chat, runs: Any, seen: str) -> AsyncIterator[str]:
 
 async def _version(chat: Chat) -> str:
     try:
-        return await chat.view_version()
+        return await chat.read_page_version()
     except UsageError:  # a host of an earlier release lacks the method
         return digest(await chat.pending(), await chat.history(newest=True, limit=1))
 

@@ -80,7 +80,7 @@ async def read(chat: Chat) -> list[Exchange]:
     for position, (run, start) in enumerate(line):
         content, message = None, None
         with suppress(UsageError):  # a host of an earlier release lacks the method
-            content, message = await chat.open_question(run)
+            content, message = await chat.read_page_question(run)
         prompt = UserPromptPart(start if content is None else files.prompt_of(content))
         question = ModelRequest([prompt], metadata={MESSAGE: message})
         exchanges.append(Exchange(run, question, [], is_queued=position > 0))

@@ -88,7 +88,7 @@ async def test_approvals_are_reported(cls, question):
         await cluster.hosts["a"].runs.start(chat.say(question))
         assert await page.count_within(POLLED_S)
         (approval,) = await chat.approvals()
-        assert page.ids[-1].decode() == await chat.view_version()
+        assert page.ids[-1].decode() == await chat.read_page_version()
         assert await page.count_within(10) == 0
         await chat.approve(approval.call_id)
         assert await page.count_within(POLLED_S)
