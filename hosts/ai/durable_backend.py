@@ -66,6 +66,8 @@ TRIES: Final = Retry(12, delay=0.5, delay_max=20)
 PASSING_STATUSES: Final = (408, 409, 429)
 """HTTP statuses that are retried, in addition to 500 and above."""
 RETRY_AFTER_MAX_S: Final = 60.0
+CLIENT_RETRIES: Final = 2
+"""The default of the clients of OpenAI, Anthropic and Groq."""
 _TOOL_RESULT: Final[Any] = engine.CallToolResult
 
 
@@ -186,11 +188,16 @@ def _may_pass(error: BaseException) -> bool:
     status = getattr(error, "status_code", getattr(getattr(error, "response", 0), "status_code", 0))
     if status in range(400, 500):
         return status in PASSING_STATUSES
-    return not (engine.is_non_retryable(error) or isinstance(error, UsageError) or _is_check(error))
+    is_misuse = engine.is_non_retryable(error) or isinstance(error, UsageError)
+    return not (is_misuse or _is_refused_by_library(error))
 
 
-def _is_check(error: BaseException) -> bool:
-    """Return whether the library itself has rejected a request, as for some types of file."""
+def _is_refused_by_library(error: BaseException) -> bool:
+    """Return whether Pydantic AI itself has refused a request, as it does for some types of file.
+
+    It raises built-in errors for those. So may a program's own model, whose errors are retried.
+    Only the code that raised the error tells the two apart.
+    """
     modules = [frame.f_globals.get("__name__", "") for frame, _ in walk_tb(error.__traceback__)]
     is_plain = isinstance(error, RuntimeError | ValueError) and not isinstance(error, AgentRunError)
     return is_plain and not error.__cause__ and "".join(modules[-1:]).startswith("pydantic_ai.")
@@ -284,14 +291,14 @@ def _may_lose_headers(request: ModelRequestContext) -> bool:
     )
 
 
-def _has_client_retries(request: ModelRequestContext) -> bool:
-    """Return whether a provider's client would retry, and the program has not asked for that."""
+def _has_default_retries(request: ModelRequestContext) -> bool:
+    """Return whether a provider's client would retry, and the program has chosen no number."""
     models = list(models_in(request.model))
     layers = [request.model_settings, *(model.settings for model in models)]
     names = [*layers, *(model.unsupported_settings for model in models)]
-    counts = (getattr(getattr(model, "client", None), "max_retries", 0) for model in models)
-    has_retries = any(isinstance(count, int) and count for count in counts)
-    return has_retries and not any("max_retries" in (layer or ()) for layer in names)
+    counts = [getattr(getattr(model, "client", None), "max_retries", 0) for model in models]
+    is_default = {count for count in counts if isinstance(count, int) and count} == {CLIENT_RETRIES}
+    return is_default and not any("max_retries" in (layer or ()) for layer in names)
 
 
 class Durability(KeyedDurability):
@@ -383,7 +390,8 @@ class Durability(KeyedDurability):
         if request_context.attempt > 1:  # a hook has asked for it, so it is a different request
             key += f"-{request_context.attempt}"
         self.idempotency_key = "" if _may_lose_headers(request_context) else key
-        if _has_client_retries(request_context):  # the library then uses a copy of the client
+        if self._tries.tries > 1 and _has_default_retries(request_context):
+            # They would multiply ours. The library applies this to a copy of the client.
             settings = request_context.model_settings or {}
             request_context.model_settings = {**settings, "max_retries": 0}
         place = _place.get()

@@ -31,15 +31,21 @@ async def test_a_client_does_not_multiply_the_attempts_and_is_not_changed(monkey
         provider = AnthropicProvider(base_url=server.url, api_key="unused")
         monkeypatch.setattr(Helper, "model", AnthropicModel("claude-sonnet-5-5", provider=provider))
         chat = cluster.hosts["a"].agents.get(Helper, "chat")
-        for model_settings, requests in (({}, 2), ({"max_retries": 1}, 4)):
-            await chat.configure(retry=2, model_settings=model_settings)
+        for retry, client_retries, model_settings, requests in (
+            (2, 2, {}, 2),
+            (2, 2, {"max_retries": 1}, 4),
+            (2, 1, {}, 4),  # the program has chosen its client's retries
+            (1, 2, {}, 3),  # it relies on them alone
+        ):
+            provider.client.max_retries = client_retries
+            await chat.configure(retry=retry, model_settings=model_settings)
             server.requests.clear()
             for _ in range(requests):
                 server.then(status=529)
             with pytest.raises(ModelHTTPError):
                 await chat.say("Hello")
             assert len(server.requests) == requests
-        assert provider.client.max_retries == 2
+            assert provider.client.max_retries == client_retries
         await provider.client.close()
 
 
