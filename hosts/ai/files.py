@@ -6,7 +6,6 @@ its place, with a reference in its metadata. The model gets that text if the fil
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256
@@ -41,7 +40,6 @@ FILE_CHARS: Final = 4500
 BYTES_PER_CHAR: Final = 200
 """For documents, audio and video."""
 URL_SHOWN_CHARS: Final = 200
-_HASH: Final = re.compile("[0-9a-f]{6}")
 Prompt = str | Sequence[UserContent]
 _CONTENT: Final = TypeAdapter(list[UserContent], config=ConfigDict(val_json_bytes="base64"))
 
@@ -212,6 +210,11 @@ def attached(messages: Sequence[ModelMessage], parts: Mapping[str, bytes]) -> li
     return _mapped(messages, attach)
 
 
+def _has_name(file: BinaryContent) -> bool:
+    """Return whether a file's identifier differs from the hash that Pydantic AI would give it."""
+    return file.identifier != BinaryContent(file.data, media_type=file.media_type).identifier
+
+
 class FileNames(AbstractCapability[Any]):
     """Tells the model the name of each named file, because providers get only the bytes."""
 
@@ -219,8 +222,7 @@ class FileNames(AbstractCapability[Any]):
         self, ctx: RunContext[Any], request_context: ModelRequestContext
     ) -> ModelRequestContext:
         def named(item: UserContent) -> list[UserContent]:
-            # Without a name, Pydantic AI's identifier is the start of a hash.
-            if isinstance(item, BinaryContent) and not _HASH.fullmatch(item.identifier):
+            if isinstance(item, BinaryContent) and _has_name(item):
                 return [f"The next file is {item.identifier!r}.", item]
             return [item]
 

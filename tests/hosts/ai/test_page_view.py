@@ -115,6 +115,14 @@ async def test_an_open_question_is_whole_after_a_reload(kind):
         assert (await a.history())[0] == question
 
 
+@pytest.mark.parametrize("name", ["report.png", "facade", None])
+async def test_the_name_of_a_file_reaches_the_model(name):
+    async with served(Vercel, Clerk) as (_, chat, _):
+        await chat.say(["Look", BinaryContent(b"hello", media_type="image/png", identifier=name)])
+        names = [f"The next file is {name!r}."] if name else []
+        assert ASKED[-1][:-1] == ["Look", *names]
+
+
 async def test_only_the_newest_page_message_stays_beside_the_conversation():
     class Counting(Clerk):
         async def page_messages(self):
