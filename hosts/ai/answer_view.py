@@ -26,7 +26,6 @@ from pydantic_core import to_json
 from quorate.hosts.ai import stored_events
 from quorate.hosts.ai.conversation import CLIPPED_CHARS, Event, clip, exchange, messages_of
 from quorate.hosts.ai.events import (
-    PAGE,
     ApprovalDecision,
     ApprovalRequest,
     TextDelta,
@@ -51,8 +50,7 @@ class PageBudget:
 
     def shown(self, piece: Stored) -> Stored:
         """Return the page's form of a stored event, with the longest values that still fit."""
-        event: Stored = piece | piece.get(PAGE, {})
-        event.pop(PAGE, None)
+        event = stored_events.page_form(piece)
         if event["kind"] == "args":  # without them, the call only shows its arguments later
             return event if self._take(event["delta"], free_bytes=0) else event | {"delta": ""}
         if event["kind"] in (ApprovalRequest.kind, ApprovalDecision.kind):
@@ -98,8 +96,8 @@ def view_of(pieces: Iterable[Stored]) -> list[Stored]:
             deltas.setdefault(len(view) - 1, [view[-1][field]]).append(event[field])
         elif event["kind"] not in (ToolProgress.kind, "mark"):  # a later event replaces those
             view.append(event)
-    for index, texts in deltas.items():
-        view[index][_delta_field(view[index])] = "".join(texts)
+    for index, parts in deltas.items():
+        view[index][_delta_field(view[index])] = "".join(parts)
     return view
 
 

@@ -362,8 +362,8 @@ class Chat(Agent):
             has_failed = isinstance(error, Exception) and not isinstance(error, LimitExceeded)
             is_kept = (has_failed and not replaces) or run.is_cancelled()
             if is_kept and (channel := run.events()):  # not a dry run
-                texts = (event["text"] for event in channel.items() if event["kind"] == "text")
-                text, mark = "".join(texts), STOPPED if run.is_cancelled() else FAILED
+                deltas = (event["text"] for event in channel.items() if event["kind"] == "text")
+                text, mark = "".join(deltas), STOPPED if run.is_cancelled() else FAILED
                 # A stop can still arrive, so the run's status does not tell a page the mark.
                 ending = for_page("mark", description=mark)
                 channel.add_once(f"mark/{run.retries}/{mark}", encoded(ending, "an event"))
@@ -448,7 +448,7 @@ class Chat(Agent):
     def _with_view(self, event: Event, channel: EventChannel, *last: Stored) -> Event:
         """Add what a page has been shown to an exchange."""
         view = [*view_of(channel.items()), *last]
-        has_hooks = has_redacting_hooks(settings_of(self).tools)  # only a class can have hooks
+        has_hooks = has_redacting_hooks(self.tools)  # settings and `args` hold only plain values
         return with_view(event, view, self._room.exchange_bytes_max, has_hooks=has_hooks)
 
     async def _wait_in_line(self, text: str, chars: int, files_bytes: int) -> Conversation:
@@ -757,7 +757,7 @@ class Chat(Agent):
 
         Args:
             run: The ID that the answer's run will have.
-            message: The message as JSON, without its texts and files.
+            message: The message as JSON, without its text and files.
 
         Raises:
             LimitExceeded: The chat's state is full.

@@ -43,7 +43,7 @@ from quorate.hosts.ai.events import (
 )
 from quorate.hosts.ai.partial_answer import SPECIALIST_EFFECTS
 from quorate.hosts.ai.public_errors import kind_of
-from quorate.hosts.ai.stored_events import REDACTED, Stored, stored
+from quorate.hosts.ai.stored_events import NO_RESULT, REDACTED, Stored, stored
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import in_turn
 from quorate.hosts.ai.values import Approval, Usage
@@ -284,4 +284,4 @@ async def _forwarded(child: Run[Any], call_id: str) -> AsyncIterator[Stored]:
                         event |= {"content": REDACTED, PAGE: {}}
                 yield {**event, "call_id": id_}
     for id_, tool in open_calls.items():
-        yield stored(ToolResult(id_, tool, "The answer ended before this call returned.", "failed"))
+        yield stored(ToolResult(id_, tool, NO_RESULT, "failed"))

@@ -42,14 +42,14 @@ from quorate.hosts.agents.runs.output import StepOutput
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.ai import stored_events
 from quorate.hosts.ai.events import (
-    PAGE,
     ApprovalDecision,
     ApprovalRequest,
     PartialOutput,
     TextDelta,
     ThinkingDelta,
 )
-from quorate.hosts.ai.stored_events import Stored, bounded_args, for_page, stored
+from quorate.hosts.ai.stored_events import Stored, bounded_args, for_page, page_form, stored
+from quorate.hosts.ai.toolsets import overrides_hooks
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.user_code.value_validation import encoded
 
@@ -61,11 +61,7 @@ REDACTING_HOOKS: Final = ("after_model_request", "wrap_model_request", "wrap_run
 
 def has_redacting_hooks(tools: Sequence[object]) -> bool:
     """Return whether a capability among a chat's `tools` may change what the model has streamed."""
-    return any(
-        getattr(type(tool), hook, None) not in (None, getattr(AbstractCapability, hook))
-        for tool in tools
-        for hook in REDACTING_HOOKS
-    )
+    return any(overrides_hooks(tool, REDACTING_HOOKS) for tool in tools)
 
 
 class Reporter(AbstractCapability[Any]):
@@ -140,7 +136,7 @@ class Reporter(AbstractCapability[Any]):
         if self._channel is None:
             return
         for event in events:
-            shown = event | event.get(PAGE, {})
+            shown = page_form(event)
             # Some models reuse the IDs of calls.
             name = f"{ctx.run_id}/{ctx.run_step}/{shown['kind']}/{call_id or shown['call_id']}"
             self._counts[name] += 1
@@ -156,7 +152,8 @@ class Reporter(AbstractCapability[Any]):
         return stored_events.call_events(part, **self._reuse_of(part.tool_call_id))
 
     def _reuse_of(self, call_id: str) -> Stored:
-        # A page may also show calls that only an exchange's view has.
+        # Only an exchange's view has the calls of specialists, and decoding every exchange is slow.
+        # The search misses no ID. A match in a tool's result only gives the call a longer ID.
         text = f'call_id":{to_json(call_id).decode()}'
         return {"reused": True} if any(text in exchange for exchange in self._exchanges) else {}
 
@@ -263,6 +260,5 @@ def _delta(block: Stored, name: str, text: str) -> Stored:
 
 
 def _only_for_page(event: Stored) -> Stored:
-    fields: Stored = event | event.get(PAGE, {})
-    fields.pop(PAGE, None)
+    fields = page_form(event)
     return for_page(fields.pop("kind"), **fields)

@@ -40,7 +40,7 @@ from quorate.hosts.ai.conversation import (
 )
 from quorate.hosts.ai.durable_backend import Durability, tool_result
 from quorate.hosts.ai.stream_errors import is_permanent
-from quorate.hosts.ai.toolsets import custom_wrappers, is_repeatable
+from quorate.hosts.ai.toolsets import custom_wrappers, is_repeatable, overrides_hooks
 
 
 class _Result(NamedTuple):
@@ -234,14 +234,13 @@ def _may_edit_results(ctx: RunContext[Any]) -> bool:
     capabilities: list[AbstractCapability[Any]] = []
     if ctx.root_capability is not None:
         ctx.root_capability.apply(capabilities.append)
-    for one in capabilities:
-        while isinstance(one, WrapperCapability) and not _overrides_hooks(one, WrapperCapability):
-            one = one.wrapped
-        if not isinstance(one, Draft | Durability | Tracing) and _overrides_hooks(one):
+    hooks = ("after_tool_execute", "wrap_tool_execute")
+    for capability in capabilities:
+        while isinstance(capability, WrapperCapability) and not overrides_hooks(
+            capability, hooks, WrapperCapability
+        ):
+            capability = capability.wrapped
+        is_ours = isinstance(capability, Draft | Durability | Tracing)
+        if not is_ours and overrides_hooks(capability, hooks):
             return True
     return ctx.tool_manager is not None and any(custom_wrappers(ctx.tool_manager.toolset))
-
-
-def _overrides_hooks(capability: object, base: type = AbstractCapability) -> bool:
-    hooks = ("after_tool_execute", "wrap_tool_execute")
-    return any(getattr(type(capability), name) is not getattr(base, name) for name in hooks)

@@ -1,7 +1,7 @@
 """Converts the parts of Pydantic AI's messages to the stored form of an answer's events.
 
 What only a page needs is in an event's field "page". An event that only a page needs is stored as
-an empty text, because a reader of an earlier release would miscount an unknown kind.
+an empty text delta, because a reader of an earlier release would miscount an unknown kind.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ VALUE_BYTES_MAX: Final = 64 * 1024
 PAGE_BYTES_MAX: Final = 800_000
 """The size of all values that a page gets whole in one answer. They must fit a stored exchange."""
 REDACTED: Final = "[REDACTED]"
+NO_RESULT: Final = "The answer ended before this call returned."
 MCP_RESULT_KEYS: Final = ("mcp_app", "mcp_result")
 """Keys under which the metadata of a result repeats the result."""
 Stored = dict[str, Any]
@@ -44,6 +45,13 @@ def stored(event: ChatEvent) -> Stored:
 def for_page(kind: str, part: str = "", /, **fields: object) -> Stored:
     """Return the stored form of an event that only a page gets."""
     return stored(TextDelta(part, "")) | {PAGE: {"kind": kind, **fields}}
+
+
+def page_form(event: Stored) -> Stored:
+    """Return a stored event as a page gets it."""
+    fields: Stored = event | event.get(PAGE, {})
+    fields.pop(PAGE, None)
+    return fields
 
 
 def call_events(part: BaseToolCallPart[Any], **page: object) -> Iterator[Stored]:

@@ -8,7 +8,7 @@ They also see each name that a tool has on its way to the model, before and afte
 from __future__ import annotations
 
 import copy
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -120,6 +120,13 @@ def is_repeatable(tool: ToolDefinition) -> bool:
 def is_from_library(value: object) -> bool:
     """Return whether the class of `value` belongs to Pydantic AI."""
     return type(value).__module__.startswith("pydantic_ai")
+
+
+def overrides_hooks(value: object, hooks: Iterable[str], base: type = AbstractCapability) -> bool:
+    """Return whether a value is a capability whose class overrides one of these hooks of `base`."""
+    return any(
+        getattr(type(value), hook, None) not in (None, getattr(base, hook)) for hook in hooks
+    )
 
 
 def custom_wrappers(toolset: Toolset) -> Iterator[Toolset]:

@@ -15,16 +15,16 @@ from quorate.core.errors import UsageError
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web.protocol import (
     ChatPost,
+    ContentField,
     Decision,
     Json,
     Protocol,
-    Slot,
     as_json,
     check_count,
     content_of,
     events_in,
     newest_question,
-    text_slots,
+    text_fields,
 )
 
 DECISION_SCHEMA: Final[Json] = {
@@ -65,7 +65,7 @@ class AgUi(Protocol):
         shown = as_json(given.messages[: given.messages.index(question) + 1])
         return ChatPost(
             shown[-1],
-            content_of(AGUIAdapter.load_messages([question]), AgUi.slots(shown[-1])),
+            content_of(AGUIAdapter.load_messages([question]), AgUi.content_fields(shown[-1])),
             is_last=index == len(messages) - 1,
             decisions=[_decision(entry) for entry in given.resume or ()],
             action="regenerate" if props.get("regenerate") is True else "ask or edit",
@@ -76,18 +76,18 @@ class AgUi(Protocol):
         )
 
     @staticmethod
-    def slots(message: Json) -> Iterator[Slot]:
+    def content_fields(message: Json) -> Iterator[ContentField]:
         parts = message.get("content", [])
         if not isinstance(parts, list):
-            yield from text_slots(message, "content")
+            yield from text_fields(message, "content")
         for part in cast("list[Json]", parts) if isinstance(parts, list) else ():
             details = cast(Json, part["metadata"]) if type(part.get("metadata")) is dict else part
             if part["type"] == "text":
-                yield from text_slots(part, "text")
+                yield from text_fields(part, "text")
             else:
                 source = part.get("source", part)
                 key = next((key for key in ("data", "url") if key in source), "value")
-                yield Slot(source, key, is_file=True, name=details.get("filename"))
+                yield ContentField(source, key, is_file=True, name=details.get("filename"))
 
     @staticmethod
     def dump(messages: Sequence[ModelMessage]) -> list[Json]:

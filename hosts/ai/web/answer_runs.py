@@ -29,7 +29,7 @@ from quorate.hosts.ai.web.protocol import ChatPost, Json, Protocol
 STALE: Final = "this question has been answered or removed: load the conversation again"
 BEHIND: Final = "the conversation has newer messages: load it again"
 MESSAGE_BYTES_MAX: Final = 64 * 1024
-"""For what a page's message has besides its texts and files, such as its metadata."""
+"""For what a page's message has besides its text and files, such as its metadata."""
 SPARE_LEVELS: Final = 100
 """A message is stored inside an exchange, and Pydantic parses JSON only to a depth of 200."""
 STOP_WAIT_S: Final = 10.0
@@ -84,8 +84,8 @@ async def answer_run(
         options: Returns the keyword arguments of a new question.
     """
     runs, content, key = runs_of(chat), posted.content, key_of_message(posted.message_id)
-    texts = [one if isinstance(one, str) else one.base64 for one in content]
-    name = f"web-{digest(chat.name, posted.message_id, texts)}"
+    strings = [item if isinstance(item, str) else item.base64 for item in content]
+    name = f"web-{digest(chat.name, posted.message_id, strings)}"
     is_explicit = posted.action in ("edit", "regenerate")
     action_id = (posted.request_id or posted.answer_id) if is_explicit else ""
     prefix = f"{name}-{key}-{digest(posted.action, action_id)}"
@@ -138,8 +138,8 @@ async def _keep_message(chat: Chat, run: str, message: Json, protocol: type[Prot
     """Give the chat all of the page's message that the question itself does not carry."""
     try:
         outline = deepcopy(message)
-        for slot in protocol.slots(outline):
-            slot.owner[slot.key] = None
+        for field in protocol.content_fields(outline):
+            field.owner[field.key] = None
         data = to_json(outline, inf_nan_mode="null")
         from_json(b"[" * SPARE_LEVELS + data + b"]" * SPARE_LEVELS)
     except (ValueError, RecursionError):

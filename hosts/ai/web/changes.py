@@ -22,8 +22,9 @@ RESPONSE_S: Final = 5.0
 """The length of a response, after which `EventSource` reconnects. A web server waits for open
 responses before it stops its host, and an ASGI application cannot tell that it is waiting."""
 POLL_S: Final = 1.0
-SETTLE_S: Final = 0.1
-"""The time that a new run gets to queue its question. It also limits the rate of checks."""
+"""The interval between checks while a run is open, because its progress sends no notification."""
+CHECK_GAP_S: Final = 0.1
+"""The least time between two checks."""
 
 
 async def changes(chat: Chat, runs: Any, seen: str) -> AsyncIterator[str]:
@@ -64,4 +65,4 @@ async def _next_version(chat: Chat, group: Group | None, seen: str) -> str:
             with suppress(TimeoutError):
                 woken = runs.wait() if runs else asyncio.Event().wait()
                 await asyncio.wait_for(woken, None if is_idle else POLL_S)
-        await asyncio.sleep(SETTLE_S)
+        await asyncio.sleep(CHECK_GAP_S)

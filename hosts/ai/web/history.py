@@ -34,7 +34,7 @@ PENDING: Final = "pending:"
 """Prefixes of the message IDs that the server hands out."""
 
 
-class Exchange(NamedTuple):
+class PageExchange(NamedTuple):
     """A question, and its answer unless it is still open."""
 
     run: str
@@ -58,7 +58,7 @@ def key_of_message(message_id: str) -> str:
     return key_of(message_id.removeprefix(PENDING))
 
 
-async def read(chat: Chat) -> list[Exchange]:
+async def read(chat: Chat) -> list[PageExchange]:
     """Return the conversation, followed by the open questions."""
     for _ in range(ATTEMPTS_MAX):
         if (before := await pending(chat)) is None:
@@ -69,7 +69,7 @@ async def read(chat: Chat) -> list[Exchange]:
             break
     else:
         raise Unavailable("the conversation kept changing; retry the request")
-    exchanges: list[Exchange] = []
+    exchanges: list[PageExchange] = []
     parts: dict[str, bytes] = {}
     for entry in entries:
         if "file" in entry:
@@ -83,22 +83,22 @@ async def read(chat: Chat) -> list[Exchange]:
             content, message = await chat.read_page_question(run)
         prompt = UserPromptPart(start if content is None else files.prompt_of(content))
         question = ModelRequest([prompt], metadata={MESSAGE: message})
-        exchanges.append(Exchange(run, question, [], is_queued=position > 0))
+        exchanges.append(PageExchange(run, question, [], is_queued=position > 0))
     return exchanges
 
 
-def _exchanges(messages: Sequence[ModelMessage]) -> Iterator[Exchange]:
+def _exchanges(messages: Sequence[ModelMessage]) -> Iterator[PageExchange]:
     if (view := stored_view(messages)) is not None:
-        yield Exchange(next(by_question(messages))[0], messages[0], view)
+        yield PageExchange(next(by_question(messages))[0], messages[0], view)
         return
     for run, group in by_question(messages):
         prompt = prompt_in(group[0])
         if not (prompt and prompt.content == REPLACED):  # only the model needs those calls
-            yield Exchange(run, group[0] if prompt else None, derived_view(group))
+            yield PageExchange(run, group[0] if prompt else None, derived_view(group))
 
 
 async def render(
-    exchanges: Sequence[Exchange], protocol: type[Protocol], *, until: str = ""
+    exchanges: Sequence[PageExchange], protocol: type[Protocol], *, until: str = ""
 ) -> list[Json]:
     """Return the messages of the exchanges, or only up to the question of the run `until`."""
     rendered: list[Json] = []
@@ -134,10 +134,10 @@ def _question(question: ModelMessage, protocol: type[Protocol]) -> list[Json]:
     assert prompt is not None
     items = [prompt.content] if isinstance(prompt.content, str) else prompt.content
     message: Json = deepcopy(metadata.get(MESSAGE)) or {"id": ""}
-    slots = list(protocol.slots(message))
-    if [slot.is_file for slot in slots] == [isinstance(item, BinaryContent) for item in items]:
-        for slot, item in zip(slots, items, strict=True):
-            slot.fill(item)
+    fields = list(protocol.content_fields(message))
+    if [field.is_file for field in fields] == [isinstance(item, BinaryContent) for item in items]:
+        for field, item in zip(fields, items, strict=True):
+            field.fill(item)
         return [message]
     # A subclass has changed the question, its files were deleted, or no page has asked it.
     own: dict[str, Any] = {key: value for key, value in metadata.items() if "quorate." not in key}

@@ -50,8 +50,8 @@ class SseId(NamedTuple):
                 raise UsageError(f"{text!r:.80} is not an ID that this server sent")
 
 
-class Slot(NamedTuple):
-    """The place of a text or a file in a browser's message. The chat stores those by themselves."""
+class ContentField(NamedTuple):
+    """The field of a browser's message that holds text or a file, which are stored separately."""
 
     owner: Json
     key: str
@@ -67,10 +67,10 @@ class Slot(NamedTuple):
             self.owner[self.key] = files.shown(item)
 
 
-def text_slots(owner: Json, key: str) -> Iterator[Slot]:
-    """Yield the slot of a text, unless it is blank and therefore not stored."""
+def text_fields(owner: Json, key: str) -> Iterator[ContentField]:
+    """Yield a field with text, unless the text is blank and therefore not stored."""
     if owner[key] is None or owner[key].strip():
-        yield Slot(owner, key, is_file=False)
+        yield ContentField(owner, key, is_file=False)
 
 
 class Decision(NamedTuple):
@@ -134,13 +134,13 @@ def check_count(items: int, what: str) -> None:
         raise LimitExceeded(f"the request has {items} {what}: send at most {ITEMS_MAX}")
 
 
-def content_of(messages: Sequence[ModelMessage], slots: Iterator[Slot]) -> Content:
-    """Return the text and the inline files of a user message, with the names in its `slots`.
+def content_of(messages: Sequence[ModelMessage], content_fields: Iterator[ContentField]) -> Content:
+    """Return the text and the inline files of a user message, with the names in its fields.
 
     Links are refused, because the host or the provider would fetch them with its own access.
     """
     content: Content = []
-    names = (slot.name for slot in slots if slot.is_file)
+    names = (field.name for field in content_fields if field.is_file)
     parts = (part for message in messages for part in message.parts)
     for prompt in (part.content for part in parts if isinstance(part, UserPromptPart)):
         for item in [prompt] if isinstance(prompt, str) else prompt:
@@ -182,8 +182,8 @@ class Protocol(ABC):
 
     @staticmethod
     @abstractmethod
-    def slots(message: Json) -> Iterator[Slot]:
-        """Yield the places of a question's texts and files, in the order of `content_of`."""
+    def content_fields(message: Json) -> Iterator[ContentField]:
+        """Yield the fields with a question's text and files, in the order of `content_of`."""
 
     @staticmethod
     @abstractmethod

@@ -17,10 +17,9 @@ from pydantic_core import from_json, to_json
 
 from quorate.hosts.ai.public_errors import public_result
 from quorate.hosts.ai.question_ids import digest
-from quorate.hosts.ai.stored_events import Stored
+from quorate.hosts.ai.stored_events import NO_RESULT, Stored
 from quorate.hosts.ai.web.protocol import Protocol, SseId
 
-NO_RESULT: Final = "The answer ended before this call returned."
 _TEXT_PART: Final = TypeAdapter(native.TextPart)
 
 
@@ -167,10 +166,10 @@ class Renderer:
         text = event["delta" if kind == "partial_output" else "text"]
         is_first = block is None or (block["kind"], block["part"]) != (kind, event["part"])
         if block is None or is_first:
-            # Providers split a text at each citation, and a page needs it whole to format it.
+            # Providers split text at each citation, and a page needs it whole to format it.
             follows_text = block is not None and block["kind"] == kind == "text"
             await self.end_block(followed_by_text=follows_text)
-            block = self._block = {"kind": kind, "part": event["part"], "texts": [], "details": {}}
+            block = self._block = {"kind": kind, "part": event["part"], "deltas": [], "details": {}}
             if kind == "text":
                 await self.send(self._stream.handle_text_start(native.TextPart(text), follows_text))
             elif kind == "thinking":
@@ -180,8 +179,8 @@ class Renderer:
         elif kind == "thinking":
             delta = native.ThinkingPartDelta(content_delta=text)
             await self.send(self._stream.handle_thinking_delta(delta))
-        block["texts"].append(text)
-        if kind == "partial_output" and (output := _parsed(block["texts"])) is not None:
+        block["deltas"].append(text)
+        if kind == "partial_output" and (output := _parsed(block["deltas"])) is not None:
             self.add(self.protocol.output(output))
 
     async def end_block(self, *, followed_by_text: bool = False) -> None:
@@ -189,13 +188,13 @@ class Renderer:
         block, self._block = self._block, None
         if block is None:
             return
-        text = "".join(block["texts"])
+        text = "".join(block["deltas"])
         if block["kind"] == "text":
             part = _TEXT_PART.validate_python({"content": text, **block["details"]})
             await self.send(self._stream.handle_text_end(part, followed_by_text))
         elif block["kind"] == "thinking":
             await self.send(self._stream.handle_thinking_end(native.ThinkingPart(text)))
-        elif _parsed(block["texts"]) is None:  # whatever its first deltas have shown
+        elif _parsed(block["deltas"]) is None:  # whatever its first deltas have shown
             self.add(self.protocol.output({}))
 
     # --- tool calls -------------------------------------------------------------------------------
@@ -248,16 +247,16 @@ class Renderer:
         if event["ok"] and event["args"] is not None:
             await self._call(event | {"tool": call.tool}, call)
         self._decisions += 1
-        id_ = self.decided_id(event["call_id"])
-        told = self.protocol.decided(id_, event["call_id"], event["ok"], event["reason"])
+        told = self.decision_events(call, event["ok"], event["reason"])
         if not call.was_asked:  # otherwise the browser shows its own decision
             self.add(*told)
         call.request = None if told else call.request
         call.is_decided = True
 
-    def decided_id(self, call_id: str) -> str:
-        """Return an approval ID that matches no waiting call."""
-        return str(SseId(self._run, 0, digest(call_id, self._decisions)))
+    def decision_events(self, call: OpenCall, ok: bool | None, reason: str = "") -> list[Any]:
+        """Return the events of a decision, under an approval ID that matches no waiting call."""
+        approval_id = str(SseId(self._run, 0, digest(call.id, self._decisions)))
+        return self.protocol.decided(approval_id, call.id, ok, reason)
 
     async def _result(self, event: Stored, call: OpenCall) -> None:
         call_id, content = event["call_id"], public_result(event["content"])
@@ -298,9 +297,9 @@ class Renderer:
             self.frames.append(self.protocol.frame(event))
 
 
-def _parsed(texts: list[str], *, is_partial: bool = True) -> Any:
-    """Return the JSON value of the joined texts, or None if it cannot be parsed."""
+def _parsed(deltas: list[str], *, is_partial: bool = True) -> Any:
+    """Return the JSON value of the joined deltas, or None if it cannot be parsed."""
     with suppress(ValueError):
         partial = "trailing-strings" if is_partial else False
-        return from_json("".join(texts), allow_partial=partial, allow_inf_nan=False)
+        return from_json("".join(deltas), allow_partial=partial, allow_inf_nan=False)
     return None

@@ -14,17 +14,17 @@ from quorate.core.errors import UsageError
 from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web.protocol import (
     ChatPost,
+    ContentField,
     Decision,
     Json,
     Protocol,
-    Slot,
     as_json,
     check_count,
     content_of,
     events_in,
     field_of,
     newest_question,
-    text_slots,
+    text_fields,
 )
 
 TOOL_STATES: Final = {
@@ -79,7 +79,9 @@ class Vercel(Protocol):
         submit = "edit" if target == id_ else "ask"
         return ChatPost(
             messages[index],
-            content_of(VercelAIAdapter.load_messages([question]), Vercel.slots(messages[index])),
+            content_of(
+                VercelAIAdapter.load_messages([question]), Vercel.content_fields(messages[index])
+            ),
             is_last=index == len(messages) - 1,
             decisions=[one for message in messages[index + 1 :] for one in _decisions(message)],
             action="regenerate" if trigger == "regenerate-message" else submit,
@@ -89,12 +91,12 @@ class Vercel(Protocol):
         )
 
     @staticmethod
-    def slots(message: Json) -> Iterator[Slot]:
+    def content_fields(message: Json) -> Iterator[ContentField]:
         for part in message.get("parts", ()):
             if part["type"] == "file":
-                yield Slot(part, "url", is_file=True, name=part.get("filename"))
+                yield ContentField(part, "url", is_file=True, name=part.get("filename"))
             elif part["type"] == "text":
-                yield from text_slots(part, "text")
+                yield from text_fields(part, "text")
 
     @staticmethod
     def dump(messages: Sequence[ModelMessage]) -> list[Json]:

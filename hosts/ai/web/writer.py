@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.hosts.ai.answer_view import PageBudget, ending_event, output_events
 from quorate.hosts.ai.partial_answer import FAILED, STOPPED
-from quorate.hosts.ai.stored_events import Stored
+from quorate.hosts.ai.stored_events import Stored, page_form
 from quorate.hosts.ai.values import Approval, Reply
 from quorate.hosts.ai.web.protocol import Json, Protocol
 from quorate.hosts.ai.web.renderer import Renderer
@@ -21,6 +21,10 @@ NO_EVENT: Final = ": \n\n"
 """A comment in place of a frame, so that frames have the same numbers in every response."""
 Earlier = Callable[[], Awaitable[tuple[list[Json], bool]]]
 """Returns the messages up to and including the question, and whether the browser has sent them."""
+
+
+def _has_thinking(messages: list[Json]) -> bool:
+    return any(message["role"] == "reasoning" for message in messages)
 
 
 class Writer:
@@ -34,8 +38,6 @@ class Writer:
         """The stored events that have not been retracted."""
         self._budget = PageBudget()
         self._sent = 0
-        self._mark = ""
-        """How the stored exchange says that the answer has ended, if the last event tells."""
         self._has_dropped_thinking = False
         self.renderer = Renderer(new_protocol(), run)
 
@@ -57,7 +59,7 @@ class Writer:
         earlier, is_known = await self._earlier()
         messages = [*earlier, *protocol.messages(self.renderer.frames[:end])]
         # A client leaves a known message in its place, and appends the others.
-        has_thinking = any(message["role"] == "reasoning" for message in messages)
+        has_thinking = _has_thinking(messages)
         cleared = NO_EVENT if is_known else protocol.snapshot([], drops_thinking=has_thinking)
         return [cleared, protocol.snapshot(messages, drops_thinking=drops_thinking)]
 
@@ -65,9 +67,7 @@ class Writer:
         if isinstance(piece, TakenBack):
             return await self._retract(piece.pieces)
         self._pieces.append(piece)
-        event = self._budget.shown(piece)
-        self._mark = event["description"] if event["kind"] == "mark" else ""
-        await self.renderer.render(event)
+        await self.renderer.render(self._budget.shown(piece))
         return await self._corrected(is_last=False)
 
     async def _corrected(self, *, is_last: bool = True) -> list[str]:
@@ -95,11 +95,12 @@ class Writer:
         if self.renderer.steps < old.steps:  # the browser keeps the start of the step
             await self.renderer.start_step()
         self._sent = self.renderer.step_start
-        dropped = old.protocol.messages(old.frames[old.step_start :])
-        drops_thinking = any(message["role"] == "reasoning" for message in dropped)
-        self._has_dropped_thinking |= drops_thinking
-        frames += await self.snapshot(self._sent, drops_thinking=drops_thinking)
-        frames += map(old.protocol.frame, old.protocol.reset_step() or ())
+        if (reset := old.protocol.reset_step()) is not None:
+            frames += map(old.protocol.frame, reset)
+        else:
+            drops_thinking = _has_thinking(old.protocol.messages(old.frames[old.step_start :]))
+            self._has_dropped_thinking |= drops_thinking
+            frames += await self.snapshot(self._sent, drops_thinking=drops_thinking)
         return frames + self._take()
 
     async def pause(self, asks: dict[str, Approval]) -> list[str]:
@@ -109,7 +110,7 @@ class Writer:
         waiting = {ask.call_id for ask in asks.values()}
         for call_id, call in renderer.calls.items():
             if call.request and call_id not in waiting and not call.was_asked:
-                renderer.add(*protocol.decided(renderer.decided_id(call_id), call_id, None))
+                renderer.add(*renderer.decision_events(call, None))
             elif call.progress is not None:
                 text = call.progress or "(not finished)"
                 renderer.add(protocol.progress(call.id, text, live=False))
@@ -139,7 +140,10 @@ class Writer:
         """
         renderer, stream = self.renderer, self.renderer.protocol.stream
         if has_ended:
-            await renderer.render(ending_event(self._mark or (FAILED if text else STOPPED)))
+            # The last event may tell how the stored exchange says that the answer has ended.
+            last = page_form(self._pieces[-1]) if self._pieces else {}
+            mark = last["description"] if last.get("kind") == "mark" else ""
+            await renderer.render(ending_event(mark or (FAILED if text else STOPPED)))
         await renderer.close()
         frames = await self._corrected() if has_ended else []
         if text is None:

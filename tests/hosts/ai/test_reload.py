@@ -192,6 +192,10 @@ def test_a_reloaded_page_equals_the_live_one(node, protocol, seed):
     run_scenario(converse(node, protocol, seed))
 
 
+def test_an_approval_stays_with_its_call_if_a_specialist_reuses_the_id(node):
+    run_scenario(converse(node, "vercel-ai", 248))
+
+
 def test_a_history_that_loses_a_message_is_noticed(node, monkeypatch):
     render = history.render
 
