@@ -35,13 +35,13 @@ if TYPE_CHECKING:
     from quorate.core.group.name_registry import Registry
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
-    from quorate.hosts.client.components import Components
+    from quorate.hosts.client.services import Services
     from quorate.hosts.client.topics import RemoteTopic
     from quorate.hosts.health.diagnosis import Health
     from quorate.hosts.queues.queue import Queue
 
 if "quorate.hosts.host" in sys.modules:  # no later import may block a host; see also `host.py`
-    import_module("quorate.hosts.client.components")
+    import_module("quorate.hosts.client.services")
 
 _UNTIL_READY: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 
@@ -108,11 +108,11 @@ def connect(
         if type(flag) is not bool:
             raise ConfigError(f"{name}= must be True or False, not {flag!r}")
     dialler = Dialler(hosts, token, ca, silence, discover)
-    return RemoteClient(lambda: _Parts(ClusterLink(dialler, timeout, prefer_leader), ttl))
+    return RemoteClient(lambda: _Components(ClusterLink(dialler, timeout, prefer_leader), ttl))
 
 
-class _Parts:
-    """A started client. It builds its components when a call first needs one of them."""
+class _Components:
+    """A started client. It builds its services when a call first needs one of them."""
 
     def __init__(self, link: ClusterLink, ttl_s: float) -> None:
         label_log_records()
@@ -120,23 +120,23 @@ class _Parts:
         self.transport = RemoteTransport(link)
         self.kv = KV(self.transport)
         self._ttl_s = ttl_s
-        self._components: Components | None = None
+        self._services: Services | None = None
         self._building = threading.Lock()
 
     @property
-    def components(self) -> Components:
-        # Every lease belongs to a component, so this import cannot delay a renewal.
-        if self._components is None:
-            from quorate.hosts.client.components import Components
+    def services(self) -> Services:
+        # Every lease belongs to a service, so this import cannot delay a renewal.
+        if self._services is None:
+            from quorate.hosts.client.services import Services
 
             with self._building:  # a handle may be made in any thread
-                self._components = self._components or Components(self.transport, self._ttl_s)
-        return self._components
+                self._services = self._services or Services(self.transport, self._ttl_s)
+        return self._services
 
     async def close(self) -> None:
         try:
-            if self._components is not None:
-                await self._components.close()
+            if self._services is not None:
+                await self._services.close()
         finally:
             self.transport.failures.flush()
             await self.link.close()
@@ -145,9 +145,9 @@ class _Parts:
 class RemoteClient(Client):
     """The client that `connect` returns. `Client` documents the methods."""
 
-    def __init__(self, make: Callable[[], _Parts]) -> None:
+    def __init__(self, make: Callable[[], _Components]) -> None:
         self._make = make
-        self._made: _Parts | None = None
+        self._made: _Components | None = None
         self._stopping: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -168,7 +168,7 @@ class RemoteClient(Client):
         await run_to_completion(self._stopping)
 
     @property
-    def _parts(self) -> _Parts:
+    def _parts(self) -> _Components:
         if self._made is None:
             raise UsageError("this client was not started: use `async with` or `start()`")
         return self._made
@@ -179,39 +179,37 @@ class RemoteClient(Client):
 
     @property
     def registry(self) -> Registry:
-        return self._parts.components.registry
+        return self._parts.services.registry
 
     @property
     def leases(self) -> Leases:
-        return self._parts.components.leases
+        return self._parts.services.leases
 
     @property
     def agents(self) -> Agents:
-        return self._parts.components.agents
+        return self._parts.services.agents
 
     @property
     def runs(self) -> Runs:
-        return self._parts.components.runs
+        return self._parts.services.runs
 
     @property
     def _claims(self) -> Claims:
-        return self._parts.components.claims
+        return self._parts.services.claims
 
     @property
     def _guards(self) -> Guards:
-        return self._parts.components.guards
+        return self._parts.services.guards
 
     def _queue(self, *args: Any, **options: Any) -> Queue[Any]:
         from quorate.hosts.queues.queue import Queue
 
-        return Queue(
-            self._parts.transport, cast(Any, self._parts.components.jobs), *args, **options
-        )
+        return Queue(self._parts.transport, cast(Any, self._parts.services.jobs), *args, **options)
 
     def _topic(self, name: str, kind: Any, **limits: float | None) -> RemoteTopic:
         from quorate.hosts.client.topics import RemoteTopic
 
-        return RemoteTopic(self._parts.components.groups, name, kind, **limits)
+        return RemoteTopic(self._parts.services.groups, name, kind, **limits)
 
     def store(self, name: str, **options: Any) -> Store:
         from quorate.hosts.client.stores import RemoteStore, RemoteTypedStore
