@@ -179,6 +179,10 @@ class MachineReads(AgentReads):
 
     # --- leases, locks, elections -----------------------------------------------------------------
 
+    def ended_agent_leases(self) -> list[int]:
+        """Return the leases that have ended, but to which agents are still bound."""
+        return [lease for lease, _ in self.agent_leases() if self.lease(lease) is None]
+
     def lease(self, lease: int) -> LeaseRecord | None:
         return self._attachments.lease(lease)
 

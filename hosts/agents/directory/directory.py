@@ -225,8 +225,7 @@ class Directory:
 
     def has_ended_leases(self) -> bool:
         """Return whether any agent is bound to a lease that has ended."""
-        machine = self._group.machine
-        return any(machine.lease(lease) is None for lease, _ in machine.agent_leases())
+        return bool(self._group.machine.ended_agent_leases())
 
     def is_in_backlog(self, name: str) -> bool:
         """Return whether an agent waits behind many others, or was left to the leader."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.errors import Fenced, QuorateError, Timeout
 from quorate.core.group.task_set import TaskSet
+from quorate.core.machine.records import AgentRecord
 from quorate.core.tasks import start_task
 
 if TYPE_CHECKING:
@@ -116,9 +117,9 @@ class Drain:
                     f"{remaining} agents are still on host {self.context.host_id!r}: "
                     f"{problem or 'the deadline passed'}"
                 )
-            self.stranded = set(filter(self._is_here, self.stranded))
+            self.stranded = set(filter(self._local_record, self.stranded))
             with_streams = (name for name, _ in self.kept_streams)
-            in_use = list(filter(self._is_here, (*self.parts.activations.live, *with_streams)))
+            in_use = list(filter(self._local_record, (*self.parts.activations.live, *with_streams)))
             page: list[str] = []
             if self._now() < dormant_until or remaining <= PAGE_AGENTS:
                 records = machine.agents_on(lease.lease, after=after, limit=PAGE_AGENTS)
@@ -144,9 +145,9 @@ class Drain:
                 await asyncio.sleep(AGAIN_S)
         return moved
 
-    def _is_here(self, name: str) -> bool:
+    def _local_record(self, name: str) -> AgentRecord | None:
         record = self._group.machine.agent(name)
-        return record is not None and self.parts.lease.covers(record)
+        return record if record is not None and self.parts.lease.covers(record) else None
 
     def _move_if_busy(
         self, name: str, until: float, busy: dict[str, asyncio.Task[tuple[int, str]]]
@@ -170,8 +171,8 @@ class Drain:
     async def _move_one(self, name: str, until: float, longest_s: float) -> tuple[int, str]:
         """Move an agent if it is still here. Returns (1 or 0, the error)."""
         left_s = until - self._now()
-        record = self._group.machine.agent(name)
-        if left_s <= 0 or record is None or not self.parts.lease.covers(record):
+        record = self._local_record(name)
+        if left_s <= 0 or record is None:
             return 0, ""
         try:
             self.stranded.add(name)

@@ -184,7 +184,7 @@ class Balancer:
                 records = map(self.group.machine.agent, in_use.get(lease, (0, []))[1])
                 return (record for record in records if record and record.lease == lease)
 
-            used = counts.only({lease: count for lease, (count, _) in in_use.items()})
+            used = counts.with_agent_counts({lease: count for lease, (count, _) in in_use.items()})
             moves, self._levelled_in_use = self._moves(pool, used, self._levelled_in_use, sample)
             if moves:
                 return moves

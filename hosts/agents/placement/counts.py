@@ -60,8 +60,8 @@ class Counts:
         used = 0.0 if reserved is None else reserved.get(name, 0.0)
         return used + self.agents.get(lease, 0) if name == "slots" else used
 
-    def only(self, agents: Mapping[int, int]) -> Counts:
-        """Return a copy that has only so many agents on each lease. The others keep their slots."""
+    def with_agent_counts(self, agents: Mapping[int, int]) -> Counts:
+        """Return a copy with these numbers of agents by lease. The others keep their slots."""
         other = self.copy()
         for lease, count in self.agents.items():
             other.agents[lease] = agents.get(lease, 0)

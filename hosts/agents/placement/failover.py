@@ -179,7 +179,7 @@ class FailoverPlacer:
         """Check periodically for unplaced agents, in case an event was missed."""
         if self._leads_since is None or self._again is not NO_TIMER or not self._goes_on():
             return
-        if self._ended_leases() or self.group.machine.agents_on_count(0):
+        if self.group.machine.ended_agent_leases() or self.group.machine.agents_on_count(0):
             self._check_within(0.0, everything=True)
 
     # --- scheduling -------------------------------------------------------------------------------
@@ -266,16 +266,13 @@ class FailoverPlacer:
             took_s = self.group.clock.monotonic() - began
             self._plan_next(took_s, everything=everything)
 
-    def _ended_leases(self) -> list[int]:
-        machine = self.group.machine
-        return [lease for lease, _ in machine.agent_leases() if machine.lease(lease) is None]
-
     def _goes_on(self) -> bool:
         return not self._stopped and self.group.leads and not self._cut_off
 
     async def _through_ended(self, *, only_count: bool) -> None:
         """Place the agents of the ended leases, but only one batch of each backlog."""
-        machine, leases, left = self.group.machine, self._ended_leases(), self._left
+        machine, left = self.group.machine, self._left
+        leases = machine.ended_agent_leases()
         self.backlogs = {lease: self.backlogs[lease] for lease in leases if lease in self.backlogs}
         if not only_count:
             await self._place_wanted()
