@@ -12,7 +12,7 @@ overlay and update the tree.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import suppress
 from itertools import islice
 from math import inf
@@ -255,6 +255,13 @@ class StoreStates:
         self.begin_flush()
         self.settle(list(self.flushing))
 
+    def settle_partitions(self, partitions: Container[int]) -> None:
+        """Settle the changed keys of some partitions. The others wait for a flush in slices."""
+        keys = [key for key in self.flushing | self.dirty if self.point(key) >> 24 in partitions]
+        for key in keys:
+            self.dirty.pop(key, None)
+        self.settle(keys)
+
     def remove(self, key: str) -> None:
         """Remove a key that was collected or moved away."""
         state = self.load(key)
@@ -295,9 +302,11 @@ class StoreStates:
 
     def keys(self, partition: int | None = None) -> Iterator[str]:
         """Every key, in the order of buckets; with `partition`, only its keys. Settles first."""
-        self.settle_all()
         start, stop = self.prefix, self.end()
-        if partition is not None:
+        if partition is None:
+            self.settle_all()
+        else:
+            self.settle_partitions((partition,))
             start = self.prefix + bytes((partition,))
             stop = (int.from_bytes(start, "big") + 1).to_bytes(3, "big")
         while rows := self.disk.scan(KEYS, start, stop, limit=512):

@@ -7,7 +7,7 @@ walks through a write.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
@@ -341,6 +341,10 @@ class StoreReplica(ReplicaComponents):
         elif not resume:
             self.key_states.begin_flush()
         return self.key_states.settle_some(keys_max or 0)
+
+    def settle_partitions(self, store: str, partitions: Container[int]) -> None:
+        """Bring a part of a Merkle tree up to date; see `ring.ports`."""
+        self.key_states.store(store).settle_partitions(partitions)
 
     def tree(self, store: str) -> BucketTree:
         return self.key_states.store(store).tree

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any, NamedTuple, Protocol, cast
 
 from quorate.consistency.merkle.ports import Replica
@@ -29,6 +29,10 @@ class RebalancePort(Replica, Protocol):
 
     def advance(self, vector: Mapping[int, int], done: Callable[[], None]) -> None:
         """Record that an exchange has delivered all of this host's updates up to `vector`."""
+        ...
+
+    def settle_partitions(self, store: str, partitions: Container[int]) -> None:
+        """Make the store's tree contain all changes to these partitions."""
         ...
 
     def forget(self, store: str, partition: int, done: Callable[[], None]) -> None:

@@ -19,6 +19,7 @@ from quorate.consistency.merkle.tree import PARTITION_LEVEL
 from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement
 
+_ALL_PARTITIONS = frozenset(range(PARTITIONS))
 Stray = tuple[str, int]
 """A (store, partition) that this host holds but does not own."""
 
@@ -101,7 +102,7 @@ class ShardRelease:
         now = self._context.clock.monotonic()
         if placement is None or now < self._check_at or self._owns_all(placement):
             return
-        self._context.data.settle()
+        self._settle_strays(placement)
         strays = self._strays(placement)
         if not strays:
             self._check_at = now + self._context.config.drop_after_s
@@ -123,6 +124,13 @@ class ShardRelease:
         """Return whether this host owns every partition, as is usual in a small cluster."""
         host, numbers = self._context.host_id, self._context.numbers_of_replicas()
         return all(len(placement.owned(host, number)) == PARTITIONS for number in numbers)
+
+    def _settle_strays(self, placement: Placement) -> None:
+        """Bring the digests of strays up to date. To encode all changed keys could stall a host."""
+        data, host = self._context.data, self._context.host_id
+        for store, replicas in data.stores().items():
+            if foreign := _ALL_PARTITIONS - placement.owned(host, replicas):
+                data.settle_partitions(store, foreign)
 
     def _strays(self, placement: Placement) -> list[Stray]:
         data, host = self._context.data, self._context.host_id
@@ -186,7 +194,7 @@ class ShardRelease:
                 now = self._context.clock.monotonic()
                 self._retry_at[peer] = now + self._context.config.retry_s
                 return
-            self._context.data.settle()
+            self._context.data.settle_partitions(store, before)
             for partition, check in before.items():
                 if given is not None and given is self._given:
                     given.setdefault((store, partition), set()).add(peer)
@@ -202,9 +210,11 @@ class ShardRelease:
     def _drop_next(self) -> None:
         placement = self._placement()
         self._dropping = False
-        while self._context.running and placement is not None and self._queue:
+        if not self._context.running or placement is None or not self._queue:
+            return
+        self._settle_strays(placement)
+        while self._queue:
             stray = self._queue.popleft()
-            self._context.data.settle()
             if self._is_shown(placement, stray) and not self._context.data.in_use(*stray):
                 self._dropping = True
                 self._context.data.forget(*stray, self._dropped)

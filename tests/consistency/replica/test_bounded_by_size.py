@@ -1,5 +1,6 @@
 """The cache and the work of one callback are bounded by the size of the states. Work is counted."""
 
+import asyncio
 import gc
 import tracemalloc
 from collections import Counter
@@ -9,16 +10,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency import crdt
 from quorate.consistency.crdt import sequences
 from quorate.consistency.merkle import hashing, steps
 from quorate.consistency.replica import incoming, key_states
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.replica.key_states import StateCache
+from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import CrdtState, flat
 from quorate.core import codec
 from tests.consistency.merkle.support import Split
 from tests.consistency.replica.replica_tools import ReplicaCluster
+from tests.scenarios import run_scenario
 
 BUDGET_BYTES = 400_000
 TEXTS, CHARACTERS = 40, 600
@@ -216,3 +220,30 @@ def test_a_sequence_keeps_the_digest_of_earlier_releases(edits):
     state = CrdtState(text, 1)
     highs = flat({actor: text.context.high(actor) for actor in text.context.spans})
     assert state.encode() == (codec.dumps([text.essence(), highs]), codec.dumps(state.wire()))
+
+
+async def most_encoded_in_a_callback(monkeypatch, hosts):
+    async with VirtualCluster.local(hosts) as cluster:
+        store = cluster.hosts["a"].store("documents")
+        documents = [store.sequence(f"document{number}") for number in range(TEXTS)]
+        for document in documents:
+            await document.insert(0, *"x" * CHARACTERS)
+        await asyncio.sleep(20)
+        callbacks, encode = Counter(), CrdtState.encode
+
+        def counted(state):
+            callbacks[cluster.world.queue.count] += 1
+            return encode(state)
+
+        monkeypatch.setattr(CrdtState, "encode", counted)
+        for _ in range(4):
+            await asyncio.gather(*(document.insert(0, "y") for document in documents))
+            await asyncio.sleep(3)
+        return max(callbacks.values())
+
+
+@pytest.mark.parametrize(("hosts", "has_bug"), [(3, False), (5, False), (5, True)])
+def test_the_search_for_keys_of_other_owners_encodes_no_own_key(work, monkeypatch, hosts, has_bug):
+    if has_bug:
+        monkeypatch.setattr(StoreReplica, "settle_partitions", lambda replica, *_: replica.settle())
+    assert (run_scenario(most_encoded_in_a_callback(monkeypatch, hosts)) <= 3) != has_bug

@@ -53,6 +53,9 @@ class LoggingReplica(SmallReplica):
     def buried(self) -> dict[int, int]:
         return {}
 
+    def settle_partitions(self, store: str, partitions: object) -> None:
+        pass  # every change reaches the tree at once
+
     def in_use(self, store, partition):
         return False
 
