@@ -50,7 +50,7 @@ class Retention:
     async def _trim_once(self, topic: str) -> None:
         log = await self._logs.of(topic)
         if not self._group.leads or not log.entries:
-            self._router.forget_handlers(topic)
+            self._router.forget_topic(topic)
             return
         options = rows.options_of(self._group.machine, topic)
         over = self._over(log, options)

@@ -72,8 +72,13 @@ class Router:
         self._handlers, self._passed, self._living, self._read_to = {}, {}, {}, ""
 
     def forget_handlers(self, topic: str) -> None:
-        """Drop a topic's cached handlers, because they changed or it has no messages."""
+        """Drop a topic's cached handlers, because they changed."""
         self._handlers.pop(topic, None)
+
+    def forget_topic(self, topic: str) -> None:
+        """Drop all that is cached about a topic, because it has no messages."""
+        self.forget_handlers(topic)
+        self._passed.pop(topic, None)
 
     def on_message(self, topic: str) -> None:
         if self._of(topic):

@@ -183,8 +183,11 @@ class Topics:
     def _on_row(self, kind: str, name: str, rest: list[str], value: bytes | None) -> None:
         if kind == rows.STRAND:
             self.unsequenced.on_placed(name)
-        elif kind == rows.FLOOR and name in self.logs.open:
-            self.logs.open[name].on_floor(0 if value is None else codec.loads(value))
+        elif kind == rows.FLOOR:
+            if name in self.logs.open:
+                self.logs.open[name].on_floor(0 if value is None else codec.loads(value))
+            if value and self._group.leads:  # a topic that was emptied needs its timer no more
+                self._retention.check_later(name)
         elif kind == rows.HANDLER:
             self._router.forget_handlers(name)
         elif kind == rows.GROUP and not value:

@@ -17,6 +17,7 @@ from quorate.chaos.virtual.endurance import short_histories
 from quorate.consistency.replica.key_states import StoreStates
 from quorate.consistency.ring import context
 from quorate.hosts.topics.consumer_groups import GroupConsumer
+from quorate.hosts.topics.retention import Retention
 from tests import churn
 from tests.inspection import exposition
 
@@ -29,7 +30,6 @@ TIMERS = {"heartbeat_s": 1.0, "election_min_s": 4.0, "election_max_s": 8.0, "tim
 SHORTENED = {
     "core.group.request_id_expiry.KEPT_S": 30.0,
     "hosts.topics.deletion.REMEMBERED_MS": 30_000,
-    "hosts.topics.retention.CHECK_MAX_S": 30.0,
     "hosts.agents.api.agents.PROXIES_KEPT": 2,
     "hosts.agents.directory.directory.ENDED_RECORDS_MAX": 2,
     "hosts.agents.ownership.ownership.REASONS_KEPT": 2,
@@ -136,3 +136,18 @@ async def test_a_deleted_key_leaves_no_cached_hash_point(monkeypatch, has_bug):
         await asyncio.sleep(QUIET_S)
         states = host.runtime.stores.replica.key_states.store("eventual")
         assert ("key" in states.points) == has_bug
+
+
+@pytest.mark.parametrize("has_bug", [False, True], ids=["correct", "injected bug"])
+async def test_a_deleted_topic_leaves_no_timer(monkeypatch, has_bug):
+    async with VirtualCluster.local(1, **TIMERS) as cluster:
+        host = cluster.hosts["a"]
+        await host.topic("orders").publish("placed", 1, consistency="strong")
+        await asyncio.sleep(5)  # retention now waits for the message to expire
+        if has_bug:
+            monkeypatch.setattr(Retention, "check_later", lambda self, topic: None)
+        await host.topic("orders").delete()
+        await asyncio.sleep(5)
+        topics = host.runtime.topics
+        assert any(names == ("orders",) for _, names in topics.background._timers) == has_bug
+        assert ("orders" in topics._router._handlers) == has_bug
