@@ -80,6 +80,8 @@ LINE: Final = "chat.questions"
 QUESTIONS_MAX: Final = 100
 STOP_WAIT_S: Final = 2.0
 HISTORY_MESSAGES: Final = 1000
+LONG_CONTEXT_MESSAGES: Final = 200
+"""Pydantic AI walks a context many times, which above this size would hold up the event loop."""
 SHOWN_CHARS: Final = 1000
 NO_RUN: Final = "chat.room"
 """Stands among the runs that an answer waits for, if room must be made first."""
@@ -415,6 +417,8 @@ class Chat(Agent):
             (reporter, draft, gate, shortener, files.FileNames()),
         )
         context = await self._context(conversation, chars, settings, shortener)
+        if len(context) > LONG_CONTEXT_MESSAGES:
+            body.yield_often()
         result = await durable_backend.DurableAgent(
             agent,
             settings.retry,

@@ -7,7 +7,8 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.runs.replay import scheduler, sequencer
+from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
+from quorate.hosts.ai import chat as chat_module
 from quorate.hosts.ai import conversation, transcript
 from quorate.hosts.ai.transcript import Transcript
 from tests.hosts.ai.support import Parrot
@@ -24,19 +25,18 @@ class Compacted(Parrot):
         return len((await Transcript(self._activation, self._pending_runs).read()).entries)
 
 
-class Busy(quorate.Agent):
+class Observer(quorate.Agent):
     queue = None
-    """The simulator's queue, whose count identifies a callback of the loop."""
+    """The simulator's queue, through which a body takes processor time."""
 
     @quorate.durable
-    async def work(self, rounds):
-        """Take as long as a library does to prepare a long conversation, in several phases."""
-        callbacks = Counter()
-        for _ in range(rounds):
-            self.queue.work(0.02)
-            callbacks[self.queue.count] += 1
+    async def sees_callback(self, busy_s):
+        called = []
+        asyncio.get_running_loop().call_soon(called.append, True)
+        self.queue.work(busy_s)
+        for _ in range(3):
             await asyncio.sleep(0)
-        return max(callbacks.values())
+        return bool(called)
 
 
 async def most_entries_in_a_callback(monkeypatch):
@@ -66,37 +66,35 @@ def test_a_compacted_conversation_is_decoded_in_slices(monkeypatch, limit, most)
     assert run_scenario(most_entries_in_a_callback(monkeypatch)) == most
 
 
-async def most_rounds_in_a_callback(monkeypatch, rounds):
+async def most_rounds_in_a_callback(monkeypatch):
     async with VirtualCluster.local(1, **FAST) as cluster:
-        monkeypatch.setattr(Busy, "queue", cluster.world.queue)
         agents = cluster.hosts["a"].agents
-        agents.register(Busy)
+        agents.register(Parrot)
         await agents.ready()
-        return await agents.get(Busy, "busy").work(rounds)
+        talk = agents.get(Parrot, "chat")
+        await talk.say("Hello")
+        callbacks, run_round = Counter(), BodyScheduler._run_round
+
+        def counted(body):
+            callbacks[cluster.world.queue.count] += 1
+            run_round(body)
+
+        monkeypatch.setattr(BodyScheduler, "_run_round", counted)
+        await talk.say("Again")
+        return max(callbacks.values())
 
 
-def test_a_body_yields_to_the_loop_after_a_slow_round(monkeypatch):
-    assert run_scenario(most_rounds_in_a_callback(monkeypatch, 5)) == 1
+@pytest.mark.parametrize(("limit", "is_sliced"), [(1, True), (10**9, False)])
+def test_a_long_context_is_prepared_in_several_callbacks(monkeypatch, limit, is_sliced):
+    monkeypatch.setattr(chat_module, "LONG_CONTEXT_MESSAGES", limit)
+    assert (run_scenario(most_rounds_in_a_callback(monkeypatch)) < 10) == is_sliced
 
 
-def test_injected_bug_a_body_ignores_the_time(monkeypatch):
-    monkeypatch.setattr(sequencer, "BUSY_S", 1000)
-    assert run_scenario(most_rounds_in_a_callback(monkeypatch, 5)) == 5
-
-
-@pytest.mark.parametrize("until", [-1.0, 1.0], ids=["pausing", "not pausing"])
-async def test_pauses_do_not_change_when_a_body_counts_as_spinning(until):
-    body = scheduler.BodyScheduler(asyncio.get_running_loop(), float, None, None)
-    rounds = []
-
-    def spin():
-        rounds.append(None)
-        body._ready.append(scheduler.ReadyCallback(spin, (), None))
-
-    body.push(spin)
-    try:
-        while not body.settle(until):
-            pass
-    finally:
-        body.run_started()
-    assert (len(rounds), body.io_count) == (scheduler.ROUNDS_TO_SETTLE, 1)
+async def test_a_body_cannot_tell_how_long_its_rounds_take(monkeypatch):
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        monkeypatch.setattr(Observer, "queue", cluster.world.queue)
+        agents = cluster.hosts["a"].agents
+        agents.register(Observer)
+        await agents.ready()
+        observer = agents.get(Observer, "observer")
+        assert await observer.sees_callback(0) == await observer.sees_callback(0.05)

@@ -376,6 +376,10 @@ class Body:
         """Whether the body has received the cancellation of its run."""
         return self.sequencer.cancelled
 
+    def yield_often(self) -> None:
+        """Let the loop run after each round of callbacks. Every execution must call it alike."""
+        self.sequencer.scheduler.rounds_at_once = 1
+
     def recorded_timeout(self, seconds: float, *, is_done: bool) -> float:
         """Return the timeout for a `wait_for`. `is_done` says that its future has finished."""
         if not is_done:

@@ -94,6 +94,8 @@ class BodyScheduler:
         self.current: BodyTask | None = None
         self.starting: BodyTask | None = None
         self.io_count = self.io_order = 0
+        self.rounds_at_once = ROUNDS_AT_ONCE
+        """A body can observe when the loop runs, so this must never depend on a clock."""
         self.io_s = 0.0
         """How long tasks have waited for real I/O. The body resets it."""
         self.on_task_error: Callable[[BodyTask, BaseException], None] = lambda strand, error: None
@@ -101,7 +103,7 @@ class BodyScheduler:
         self._on_io = on_io
         self._on_timer = on_timer
         self._ready: list[ReadyCallback] = []
-        self._rounds = self._created = self._next_round = 0
+        self._rounds = self._created = 0
         self._held: list[asyncio.Future[None]] = []
         self._strands: dict[int, BodyTask] = {}
         """The unfinished tasks, by ID."""
@@ -143,10 +145,9 @@ class BodyScheduler:
         ready = ReadyCallback(callback, args, None)
         self._ready.insert(0 if first else len(self._ready), ready)
 
-    def settle(self, until: float) -> bool:
+    def settle(self) -> bool:
         """Run queued callbacks. Returns False if they must go on after a turn of the loop.
 
-        It pauses after a round that ends later than `until`, which changes no count of rounds.
         The hooks stay on the loop until `run_started`, which must follow in the same callback.
         """
         if not self._ready:
@@ -154,19 +155,16 @@ class BodyScheduler:
         if not self._hooks.installed:
             self._hooks.install()
         self.inside = True
-        next_round = self._next_round
-        self._next_round = 0
+        rounds = 0
         try:
-            for number in range(next_round, ROUNDS_AT_ONCE):
+            while rounds < self.rounds_at_once:
                 self._run_round()
+                rounds += 1
                 if not self._ready:
                     return True
-                if self.now() > until:
-                    self._next_round = number + 1
-                    return False
         finally:
             self.inside = False
-        self._rounds += ROUNDS_AT_ONCE
+        self._rounds += rounds
         self.io_count += self._rounds >= ROUNDS_TO_SETTLE
         return self._rounds >= ROUNDS_TO_SETTLE
 

@@ -246,7 +246,7 @@ class Sequencer:
     def _hand_over(self) -> bool:
         until = self._now() + BUSY_S
         for _ in range(RESULTS_AT_ONCE):
-            if not self.scheduler.settle(until) or self._now() > until:
+            if not self.scheduler.settle() or self._now() > until:
                 return True
             if self.outcome.done():
                 return False
