@@ -200,6 +200,12 @@ def after_fork(callback: Callable[[], object]) -> None:
         os.register_at_fork(after_in_child=callback)
 
 
+def before_fork(callback: Callable[[], object]) -> None:
+    """Call `callback` in the parent before every fork. Windows has no fork."""
+    if sys.platform != "win32":
+        os.register_at_fork(before=callback)
+
+
 def is_shared_by_fork(selector: object) -> bool:
     """Return whether a forked child would share this selector's kernel state with its parent.
 

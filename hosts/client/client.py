@@ -10,10 +10,12 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from quorate.core import platform
 from quorate.core.errors import ConfigError, UsageError
 from quorate.core.group.kv import KV
 from quorate.core.group.leases import TTL_MIN_S, Leases
@@ -40,8 +42,11 @@ if TYPE_CHECKING:
     from quorate.hosts.health.diagnosis import Health
     from quorate.hosts.queues.queue import Queue
 
+_import_services: Final = partial(import_module, "quorate.hosts.client.services")
 if "quorate.hosts.host" in sys.modules:  # no later import may block a host; see also `host.py`
-    import_module("quorate.hosts.client.services")
+    _import_services()
+# A child would keep the modules that another thread has only half imported.
+platform.before_fork(_import_services)
 
 _UNTIL_READY: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 
@@ -238,7 +243,9 @@ class RemoteClient(Client):
         from quorate.hosts.health.diagnosis import health_of
 
         verdict = await self._parts.transport.once.again(
-            lambda left_s: self._parts.link.read("health", left_s), timeout=timeout, retry=retry
+            lambda left_s: self._parts.link.read("health", left_s),
+            timeout=timeout,
+            retry=retry,
         )
         return health_of(verdict)
 

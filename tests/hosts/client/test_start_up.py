@@ -27,7 +27,7 @@ async def use_features(client):
     await client.health()
     assert await client.agents.list() == []
     await client.queue("mail").put(1)
-    await client.topic("news").publish("a", 1)
+    await client.topic("events").publish("a", 1)
     async with client.lock("deploy"):
         pass
 
@@ -44,6 +44,21 @@ with quorate.sync.connect(sys.argv[1], timeout=60) as client:
     print(len(loaded()))
     client.queue("mail").put(1)
     assert next(client.queue("mail").take()).value == 1
+"""
+FORK = """
+import os, signal, threading
+
+with quorate.sync.connect(sys.argv[1], timeout=60) as client:
+    importing = threading.Thread(target=lambda: client.queue("mail"))
+    importing.start()
+    while "quorate.hosts.queues.queue" not in sys.modules:
+        importing.join(0.001)
+    if not (child := os.fork()):
+        signal.alarm(60)  # it may wait for a module's lock
+        with quorate.sync.connect(sys.argv[1], timeout=60) as own:
+            own.queue("mail").put(1)
+        os._exit(0)
+    print(os.waitpid(child, 0)[1])
 """
 ASYNC = "asyncio.run(main())"
 
@@ -67,9 +82,14 @@ async def test_a_first_put_imports_few_modules():
 
 @scenario
 async def test_a_client_beside_a_host_defers_no_import():
-    orders = "quorate.Host, quorate.connect", "quorate.connect, quorate.Host"
-    for _, *imported_later in await output_of(*(f"{names}; {ASYNC}" for names in orders)):
+    imports = "quorate.Host, quorate.connect", "quorate.connect, quorate.Host"
+    for _, *imported_later in await output_of(*(f"{names}; {ASYNC}" for names in imports)):
         assert imported_later == []
+
+
+@scenario
+async def test_a_fork_during_the_first_use_of_a_feature_leaves_it_usable():
+    assert await output_of(FORK) == [["0"]]
 
 
 @scenario
@@ -83,8 +103,8 @@ async def test_a_feature_that_is_first_used_after_the_stop_is_refused():
             lambda: client.queue("mail").put(1),
             lambda: client.queue("mail").work(print),
             lambda: anext(client.queue("mail").take()),
-            lambda: client.topic("news").publish("a", 1),
-            lambda: anext(client.topic("news").watch(group="mailers")),
+            lambda: client.topic("events").publish("a", 1),
+            lambda: anext(client.topic("events").watch(group="mailers")),
             lambda: client.limit("a", 1, per=1).take(),
         )
         errors = []
