@@ -185,8 +185,9 @@ def encode_value(
         if isinstance(value, MarkedValue):
             return value.data
         with suppress(Exception):  # the walks below are needed
-            data = _cbor_dumps(exact_form(value, iter(range(VALUE_ITEMS_MAX)), depth_max - 1))
-            if len(data) <= VALUE_ITEMS_MAX:  # each item takes at least a byte
+            plain = exact_form(value, iter(range(VALUE_ITEMS_MAX)), depth_max - 1)
+            data = _cbor_dumps(plain)
+            if len(data) <= VALUE_ITEMS_MAX or fits(plain, depth_max - 1):  # a byte for each item
                 return data
         with suppress(Exception):  # the general path finds another form, or the reason
             plain = exact_form(value, iter(range(VALUE_ITEMS_MAX)))

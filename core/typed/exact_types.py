@@ -4,7 +4,7 @@ Each annotation is compiled once into a check. A check takes a whole column, suc
 all items of a list, so that the loops run in C. A value that passes survives a round trip, and
 msgspec takes it apart. Nothing is refused here: `serialize.py` decides on all other values.
 
-With a `room`, which is the number of levels left, a check also proves that the codec accepts the
+With `levels_left`, the nesting that remains, a check also proves that the codec accepts the
 plain form and that the value has no details (`details.py`). That saves two walks over the value.
 """
 
@@ -35,55 +35,58 @@ to_builtins = partial(msgspec.to_builtins, builtin_types=KEPT, enc_hook=vars)
 _to_sorted = partial(to_builtins, order="deterministic")
 
 
-def exact_form(value: Any, budget: Iterator[int], room: int | None = None) -> Any:
+def exact_form(value: Any, budget: Iterator[int], levels_left: int | None = None) -> Any:
     """Return what `as_plain` would, but leave a part as it is if it needs the general path.
 
     Args:
         value: Any value. Containers outside of objects keep their order.
         budget: Yields once for each part that may be visited.
-        room: If given, the result needs no check but for its number of items, and no details.
+        levels_left: If given, the result has no details, and only its number of items is unchecked.
 
     Raises:
         Exception: The value needs the general path, which reports any error.
     """
     next(budget)
     kind = value.__class__
-    if kind is dict and (room is None or fits(dict.fromkeys(value), room)):
-        return dict(zip(value, exact_form(list(value.values()), budget, room), strict=True))
+    if kind is dict and (levels_left is None or fits(dict.fromkeys(value), levels_left)):
+        return dict(zip(value, exact_form(list(value.values()), budget, levels_left), strict=True))
     is_sequence = kind is list or kind is tuple
     column = value if is_sequence else [value]
-    below = _below(room)
-    if column and (check := class_check(column[0].__class__, below)) and check(column):
-        return _to_sorted(value)
-    if not (is_sequence or room is None or fits(value, room)):
+    below = _below(levels_left)
+    if column and (check := class_check(column[0].__class__, below)):
+        if check(column):
+            return _to_sorted(value)
+        if levels_left is not None and {column[0].__class__}.issuperset(map(type, column)):
+            raise TypeError("an item has failed the check, and would fail it again by itself")
+    if not (is_sequence or levels_left is None or fits(value, levels_left)):
         raise TypeError("the part needs the codec's checks")
     return [exact_form(item, budget, below) for item in value] if is_sequence else value
 
 
-def _below(room: int | None) -> int | None:
-    if room is not None and room < 2:  # a long int takes a level
+def _below(levels_left: int | None) -> int | None:
+    if levels_left is not None and levels_left < 2:  # a long int takes a level
         raise TypeError("the value may be nested too deeply")
-    return room and room - 1
+    return levels_left and levels_left - 1
 
 
 @lru_cache(maxsize=1024)
-def class_check(kind: type[Any], room: int | None = None) -> Check | None:
+def class_check(kind: type[Any], levels_left: int | None = None) -> Check | None:
     """Return `exact_check` of a class."""
-    return exact_check(Hint(kind, Scope()), room)
+    return exact_check(Hint(kind, Scope()), levels_left)
 
 
-def exact_check(hint: Hint, room: int | None = None) -> Check | None:
+def exact_check(hint: Hint, levels_left: int | None = None) -> Check | None:
     """Compile an annotation. Returns None if its values always need the general path."""
     with suppress(Exception):  # an annotation may be anything
-        return _compile(hint, (), room)
+        return _compile(hint, (), levels_left)
     return None
 
 
-def _compile(hint: Hint, outer: tuple[type[Any], ...], room: int | None) -> Check:
+def _compile(hint: Hint, outer: tuple[type[Any], ...], levels_left: int | None) -> Check:
     """Compile a part of the classes `outer`. Raises `TypeError` if it is not supported."""
     annotation, scope = hint = hint.evaluated()
     kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
-    if kind is Any and outer and room is None:
+    if kind is Any and outer and levels_left is None:
         return is_plain
     if kind is float:  # as in `total: float = 0`
         return lambda column: all(
@@ -91,49 +94,53 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...], room: int | None) -> Chec
         )
     if kind in (Union, UnionType):
         if (members := set(arguments)) <= SCALARS | {int}:
-            return lambda values: members.issuperset(map(type, values)) and _fit(values, room)
+            return lambda values: (
+                members.issuperset(map(type, values)) and _fit(values, levels_left)
+            )
         (member,) = members - {NoneType}
-        present = _compile(Hint(member, scope), outer, room)
+        present = _compile(Hint(member, scope), outer, levels_left)
         return lambda column: present([value for value in column if value is not None])
     if kind is Literal or Enum in kind.__mro__:
         choices = list[Any](arguments or annotation)
         forms = choices if arguments else [member.value for member in choices]
-        are_simple = {str, int}.issuperset(map(type, forms)) and _fit(forms, room)
+        are_simple = {str, int}.issuperset(map(type, forms)) and _fit(forms, levels_left)
         if not are_simple or to_builtins(choices) != forms:
             raise TypeError("the options need the general path")
         options = {(choice.__class__, choice) for choice in choices}
         return lambda column: options.issuperset(zip(map(type, column), column, strict=True))
-    parts = _compile_parts(kind, hint, outer, room)
+    parts = _compile_parts(kind, hint, outer, levels_left)
     return lambda column: {kind}.issuperset(map(type, column)) and parts(column)
 
 
-def _fit(column: list[Any], room: int | None) -> bool:
-    return room is None or fits(column, room)
+def _fit(column: list[Any], levels_left: int | None) -> bool:
+    return levels_left is None or fits(column, levels_left)
 
 
-def _compile_parts(kind: Any, hint: Hint, outer: tuple[type[Any], ...], room: int | None) -> Check:
+def _compile_parts(
+    kind: Any, hint: Hint, outer: tuple[type[Any], ...], levels_left: int | None
+) -> Check:
     if kind in ATOMS - {bytearray}:
-        return lambda column: kind in SCALARS or _fit(column, room)
-    room = _below(room)
+        return lambda column: kind in SCALARS or _fit(column, levels_left)
+    levels_left = _below(levels_left)
     arguments = get_args(hint.annotation)
     is_set = kind in (set, frozenset) and arguments[0] in (str, int)
     if kind is list or is_set or (kind is tuple and arguments[1:] == (...,)):
-        items = _compile(hint.argument(0), outer, room)
+        items = _compile(hint.argument(0), outer, levels_left)
         return lambda column: items(list(chain.from_iterable(column)))
     if kind is dict and arguments[0] in (str, int):
-        keys, items = (_compile(hint.argument(at), outer, room) for at in (0, 1))
+        keys, items = (_compile(hint.argument(at), outer, levels_left) for at in (0, 1))
         return lambda rows: (
             keys([*chain(*rows)])
-            and (room is None or all(list(row) == sorted(row) for row in rows))
+            and (levels_left is None or all(list(row) == sorted(row) for row in rows))
             and items([*chain(*(row.values() for row in rows))])
         )
     hints = _field_hints(kind, outer)
     getter = itemgetter if (is_pydantic := is_model(kind)) else attrgetter
-    checks = [(getter(name), _compile(hints[name], (*outer, kind), room)) for name in hints]
+    checks = [(getter(name), _compile(hints[name], (*outer, kind), levels_left)) for name in hints]
     is_validated = is_pydantic and pydantic_support.checks_more_than_types(kind)
-    if is_validated and room:
+    if is_validated and levels_left:
         raise TypeError("its validators would run again if another part failed")
-    must_be_set = room and is_pydantic and pydantic_support.has_defaults(kind)
+    must_be_set = levels_left and is_pydantic and pydantic_support.has_defaults(kind)
 
     def check_objects(column: list[Any]) -> bool:
         if must_be_set and not all(hints.keys() <= m.__pydantic_fields_set__ for m in column):
