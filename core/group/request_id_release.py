@@ -20,10 +20,10 @@ from quorate.core.machine.limits import REQUESTS_SWEPT_ROWS
 
 TRACKED_IDS_MAX: Final = 32_768
 """Beyond this, the oldest ID is no longer tracked, and so keeps its full lifetime."""
-CROWDED_IDS: Final = 1024
+AGING_FROM_IDS: Final = 1024
 TRACKED_S: Final = 120.0
-"""Beyond `CROWDED_IDS`, the same happens to the IDs that are still tracked this much later. Their
-callers have probably gone without releasing them."""
+"""Beyond `AGING_FROM_IDS`, the same happens to the IDs that are still tracked this much later.
+Their callers have probably gone without releasing them."""
 FORGET_DELAY_S: Final = 0.25
 """Records are collected for this long, so that one command or message deletes many."""
 FORGET_TIMEOUT_S: Final = 60.0
@@ -61,7 +61,7 @@ class RequestTracker:
             self._requests[request_id] = _Request(int(is_remote), [])
             if len(self._requests) > TRACKED_IDS_MAX:
                 self._requests.popitem(last=False)
-            if len(self._requests) > CROWDED_IDS and not self._aging:
+            if len(self._requests) > AGING_FROM_IDS and not self._aging:
                 self._aging = list(self._requests)
                 self._scheduler.call_later(TRACKED_S, self._drop_aged)
 

@@ -234,7 +234,7 @@ async def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.Monke
 async def test_ids_that_nobody_releases_leave_memory(
     monkeypatch: pytest.MonkeyPatch, crowded: int, left: int
 ) -> None:
-    monkeypatch.setattr(request_id_release, "CROWDED_IDS", crowded)
+    monkeypatch.setattr(request_id_release, "AGING_FROM_IDS", crowded)
     tracker = RequestTracker(asyncio.get_running_loop())
     forgotten: list[str] = []
     for request_id in ("of a client", "that has", "gone"):
