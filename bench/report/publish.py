@@ -66,7 +66,7 @@ def _setup(run: Run) -> list[Block]:
     text = (
         f"The machine had {machine['cores']} {machine['cpu']} cores, and a 4 KiB `fdatasync` took "
         f"{machine['disk']['fdatasync_4k_p50_us']:.0f} us (p50) on {machine['filesystem']}. The "
-        f"run used {machine['python']}, {peers}."
+        f"run measured commit `{run['commit']}`, and used {machine['python']}, {peers}."
         f" {BUSY if was_busy(machine) else ''}"
     )
     return [_paragraph(text)]

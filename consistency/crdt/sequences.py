@@ -203,5 +203,6 @@ class Sequence(DotStore[Item]):
 
 def _index(index: object, size: int) -> int:
     if type(index) is not int or not 0 <= index < size:
-        raise UsageError(f"sequence: invalid index {index!r:.60}; the range is 0 to {size - 1}")
+        reason = f"the range is 0 to {size - 1}" if size else "the sequence is empty"
+        raise UsageError(f"sequence: invalid index {index!r:.60}; {reason}")
     return index

@@ -266,8 +266,8 @@ class Classes:
         if other is not None and not _same(other.cls, cls):
             raise UsageError(
                 f"the kind {found.kind!r} is already used by "
-                f"{other.cls.__module__}.{other.cls.__qualname__}: give {cls.__qualname__} "
-                "another `kind`"
+                f"{other.cls.__module__}.{other.cls.__qualname__}: use that class if it has "
+                f"replaced {cls.__qualname__}, or give {cls.__qualname__} another `kind`"
             )
         self._add_pools(found)
         self._by_kind.update(dict.fromkeys(found.kinds, found))

@@ -118,3 +118,8 @@ def test_a_wrong_edit_changes_nothing(op: str, args: list[object]) -> None:
     with pytest.raises(UsageError):
         crdt.operate(op, args, 1, 30_000, 0)
     assert dumps(crdt.wire()) == before
+
+
+def test_an_index_into_an_empty_sequence_says_that_it_is_empty() -> None:
+    with pytest.raises(UsageError, match="the sequence is empty"):
+        new("sequence").operate("delete", [0], 1, 1, 0)

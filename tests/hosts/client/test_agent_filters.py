@@ -101,3 +101,14 @@ async def test_http_the_command_and_blocking_code_filter(capsys):
         words = ["agent", "list", "--meta", gold, "--kind", "till", "--admin", address, "--json"]
         assert await _command(build().parse_args(words)) == 0
         assert [one["name"] for one in json.loads(capsys.readouterr().out)["agents"]] == ["n1"]
+
+
+@scenario
+async def test_a_misspelt_status_is_logged(caplog):
+    async with hosts() as cluster:
+        agents = cluster.hosts["a"].agents
+        for status in listing.STATUSES:
+            assert await agents.list(status=status) == []
+        assert "no agent has the status" not in caplog.text
+        assert await agents.list(status="faild") == []
+        assert "no agent has the status 'faild': use one of starting" in caplog.text
