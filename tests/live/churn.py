@@ -260,7 +260,9 @@ async def heap_levels_off(operations: int) -> bool:
     batches = -(-operations // (HEAP_SAMPLES * CLIENTS * CLIENT_OPERATIONS))
     sizes: list[int] = []
     visits = 0
-    async with quorate.Cluster.local(1, admin="127.0.0.1:0", timeout_s=60) as cluster:
+    # The clients share the host's event loop, which a busy machine can stall for seconds.
+    patient = {"timeout_s": 60, "agent_lease_s": 30}
+    async with quorate.Cluster.local(1, admin="127.0.0.1:0", **patient) as cluster:
         host = cluster.hosts["a"]
         await churn.prepare(host)
         await host.runs.set_retention(churn.RETENTION_S)
