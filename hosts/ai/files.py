@@ -40,6 +40,7 @@ FILE_CHARS: Final = 4500
 BYTES_PER_CHAR: Final = 200
 """For documents, audio and video."""
 URL_SHOWN_CHARS: Final = 200
+HASH_CHARS: Final = 6
 Prompt = str | Sequence[UserContent]
 _CONTENT: Final = TypeAdapter(list[UserContent], config=ConfigDict(val_json_bytes="base64"))
 
@@ -212,7 +213,8 @@ def attached(messages: Sequence[ModelMessage], parts: Mapping[str, bytes]) -> li
 
 def _has_name(file: BinaryContent) -> bool:
     """Return whether a file's identifier differs from the hash that Pydantic AI would give it."""
-    return file.identifier != BinaryContent(file.data, media_type=file.media_type).identifier
+    name, unnamed = file.identifier, BinaryContent(file.data, media_type=file.media_type)
+    return len(name) != HASH_CHARS or name != unnamed.identifier  # hashing a large file is slow
 
 
 class FileNames(AbstractCapability[Any]):
