@@ -22,6 +22,7 @@ from quorate.consistency.replica.states import CrdtState, flat
 from quorate.core import codec
 from tests.consistency.merkle.support import Split
 from tests.consistency.replica.replica_tools import ReplicaCluster
+from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import run_scenario
 
 BUDGET_BYTES = 400_000
@@ -228,7 +229,7 @@ async def most_encoded_in_a_callback(monkeypatch, hosts):
         documents = [store.sequence(f"document{number}") for number in range(TEXTS)]
         for document in documents:
             await document.insert(0, *"x" * CHARACTERS)
-        await asyncio.sleep(20)
+        await pause(20)
         callbacks, encode = Counter(), CrdtState.encode
 
         def counted(state):
@@ -238,7 +239,7 @@ async def most_encoded_in_a_callback(monkeypatch, hosts):
         monkeypatch.setattr(CrdtState, "encode", counted)
         for _ in range(4):
             await asyncio.gather(*(document.insert(0, "y") for document in documents))
-            await asyncio.sleep(3)
+            await pause(3)
         return max(callbacks.values())
 
 
