@@ -41,6 +41,7 @@ VERSIONS = {
     "etcd": "etcd.configuration.version",
     "Redis": "redis.configuration.version",
     "Celery": "celery.configuration.version",
+    "DBOS": "dbos-postgres.configuration.version",
     "LangGraph": "langgraph-client.configuration.version",
     "PostgreSQL": "langgraph-postgres.configuration.database",
 }
