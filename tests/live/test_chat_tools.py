@@ -55,7 +55,9 @@ async def test_the_provider_gets_a_valid_history_after_a_failed_answer(tmp_path,
 
     async with host_and_provider(tmp_path, monkeypatch) as (host, provider):
         chat = host.agents.get(Shop, "shop")
-        provider.then("Paying.", tool=("pay", {"cents": 5})).then(status=529)
+        provider.then("Paying.", tool=("pay", {"cents": 5}))
+        for _ in range(3):  # with `retry=1`, the client keeps its own two retries
+            provider.then(status=529)
         await chat.configure(retry=1)
         with pytest.raises(quorate.AgentError, match="529"):
             await chat.say("Pay, please.")
