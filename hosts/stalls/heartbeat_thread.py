@@ -57,6 +57,9 @@ class Heartbeat(NamedTuple):
     secret: str | None
     tls_files: tuple[str, str, str] | None
 
+    def __repr__(self) -> str:
+        return f"<Heartbeat of host {self.host_id!r}>"  # the default would show the secret
+
 
 class HeartbeatThread:
     """The heartbeat thread of one host. It calls both functions from its own thread.

@@ -11,6 +11,7 @@ import pytest
 from quorate import ConfigError
 from quorate.hosts.host import Host
 from quorate.hosts.settings.config import SECRETS, make_settings
+from quorate.hosts.stalls.heartbeat_thread import Heartbeat
 from tests.scenarios import FAST, run_real
 
 pytestmark = pytest.mark.sockets
@@ -36,6 +37,11 @@ async def test_nothing_of_a_running_host_shows_a_secret_in_its_repr(tmp_path: Pa
         texts = live_reprs()
         assert any(text.startswith("Settings(") for text in texts)
         assert [text for text in texts if SECRET in text or TOKEN in text] == []
+
+
+def test_a_heartbeat_shows_no_secret_in_its_repr() -> None:
+    """The test above sees a heartbeat only if the host has made one by then."""
+    assert SECRET not in repr(Heartbeat({}, {}, "a", "quorate", {}, {}, SECRET, None))
 
 
 @pytest.mark.parametrize("name", SECRETS)
