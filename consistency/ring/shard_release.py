@@ -12,6 +12,7 @@ each owner stays valid. Otherwise a host under load would never finish comparing
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from quorate.consistency.merkle.initiator import Report
@@ -125,22 +126,23 @@ class ShardRelease:
         host, numbers = self._context.host_id, self._context.numbers_of_replicas()
         return all(len(placement.owned(host, number)) == PARTITIONS for number in numbers)
 
+    def _foreign_partitions(self, placement: Placement) -> Iterator[tuple[str, frozenset[int]]]:
+        """Yield each store that this host does not own entirely, with the partitions of others."""
+        for store, replicas in self._context.data.stores().items():
+            if foreign := _ALL_PARTITIONS - placement.owned(self._context.host_id, replicas):
+                yield store, foreign
+
     def _settle_strays(self, placement: Placement) -> None:
         """Bring the digests of strays up to date. To encode all changed keys could stall a host."""
-        data, host = self._context.data, self._context.host_id
-        for store, replicas in data.stores().items():
-            if foreign := _ALL_PARTITIONS - placement.owned(host, replicas):
-                data.settle_partitions(store, foreign)
+        for store, foreign in self._foreign_partitions(placement):
+            self._context.data.settle_partitions(store, foreign)
 
     def _strays(self, placement: Placement) -> list[Stray]:
-        data, host = self._context.data, self._context.host_id
-        found: list[Stray] = []
-        for store, replicas in data.stores().items():
-            owned = placement.owned(host, replicas)
-            if len(owned) < PARTITIONS:
-                nodes = data.tree(store).level(PARTITION_LEVEL)
-                found += [(store, p) for p in range(PARTITIONS) if nodes[p] and p not in owned]
-        return found
+        strays: list[Stray] = []
+        for store, foreign in self._foreign_partitions(placement):
+            digests = self._context.data.tree(store).level(PARTITION_LEVEL)
+            strays += [(store, partition) for partition in sorted(foreign) if digests[partition]]
+        return strays
 
     def _owners(self, placement: Placement, stray: Stray) -> tuple[str, ...]:
         store, partition = stray
