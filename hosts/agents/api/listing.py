@@ -7,13 +7,14 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core.errors import UsageError
+from quorate.core.machine.agents import agent_rows
 from quorate.core.pagination import LocalPages, Page, cut
 from quorate.core.usage_warnings import warn_once
 from quorate.hosts.model.former_names import former_kinds_of, kind_of
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.start_spec import encode_meta, meta_of
 
-STATUSES: Final = ("starting", "placed", "unplaced", "failed", "recovering")
+STATUSES: Final = (*agent_rows.STATUSES, "recovering")
 SCAN_AGENTS: Final = 10_000
 """How many agents a filter examines before it yields to the event loop."""
 
@@ -80,7 +81,7 @@ def _kinds(kind: object) -> tuple[str, ...]:
     if isinstance(kind, str):
         return (kind,)
     if isinstance(kind, tuple | list):
-        return tuple(name for one in cast("list[object]", kind) for name in _kinds(one))
+        return tuple(name for member in cast("list[object]", kind) for name in _kinds(member))
     if isinstance(kind, type) and issubclass(kind, AgentHooks):
         return kind_of(kind), *former_kinds_of(kind)
     raise UsageError(f"kind= takes an agent class, a kind or a tuple of them, not {kind!r:.60}")
