@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from quorate.core.group.name_registry import Registry
     from quorate.hosts.agents.api.agents import Agents
     from quorate.hosts.agents.runs.runs import Runs
-    from quorate.hosts.client.services import Services
+    from quorate.hosts.client.services import ClientServices
     from quorate.hosts.client.topics import RemoteTopic
     from quorate.hosts.health.diagnosis import Health
     from quorate.hosts.queues.queue import Queue
@@ -125,17 +125,17 @@ class _Components:
         self.transport = RemoteTransport(link)
         self.kv = KV(self.transport)
         self._ttl_s = ttl_s
-        self._services: Services | None = None
+        self._services: ClientServices | None = None
         self._building = threading.Lock()
 
     @property
-    def services(self) -> Services:
+    def services(self) -> ClientServices:
         # Every lease belongs to a service, so this import cannot delay a renewal.
         if self._services is None:
-            from quorate.hosts.client.services import Services
+            from quorate.hosts.client.services import ClientServices
 
             with self._building:  # a handle may be made in any thread
-                self._services = self._services or Services(self.transport, self._ttl_s)
+                self._services = self._services or ClientServices(self.transport, self._ttl_s)
         return self._services
 
     async def close(self) -> None:

@@ -32,7 +32,7 @@ GIVE_UP_S: Final = 2.0
 """The time limit for revoking leases at shutdown. Leases that are not revoked expire."""
 
 
-class Services:
+class ClientServices:
     """Everything that a client has besides its connection and `kv`."""
 
     def __init__(self, transport: RemoteTransport, ttl_s: float) -> None:
