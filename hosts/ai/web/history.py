@@ -87,6 +87,17 @@ async def read(chat: Chat) -> list[PageExchange]:
     return exchanges
 
 
+async def ending_of(chat: Chat, run: str) -> list[Stored] | None:
+    """Return the stored events of a run's answer after its last response, or None without one."""
+    views = {exchange.run: exchange.view for exchange in await read(chat)}
+    ending: list[Stored] = []
+    for event in reversed(views.get(run, [])):
+        if event["kind"] == "metadata":
+            return ending
+        ending.insert(0, event)
+    return None
+
+
 def _exchanges(messages: Sequence[ModelMessage]) -> Iterator[PageExchange]:
     if (view := stored_view(messages)) is not None:
         yield PageExchange(next(by_question(messages))[0], messages[0], view)

@@ -14,6 +14,7 @@ from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import public_text
 from quorate.hosts.ai.question_ids import digest
 from quorate.hosts.ai.values import Approval
+from quorate.hosts.ai.web import history
 from quorate.hosts.ai.web.protocol import SseId
 from quorate.hosts.ai.web.writer import Writer
 
@@ -93,9 +94,12 @@ class AnswerResponse:
     async def _ending(self, end: events.End) -> list[str]:
         if end.reply is not None:
             return await self.writer.finish(end.reply)
+        ending = None
+        if self.writer.has_last_response:  # a stop does not undo an answer that has been stored
+            ending = await history.ending_of(self.chat, self.run.id)
         if end.error is None or isinstance(end.error, Cancelled):
-            return await self.writer.fail(None)
-        return await self.writer.fail(public_text(end.error))
+            return await self.writer.fail(None, ending)
+        return await self.writer.fail(public_text(end.error), ending)
 
     def _numbered(self, frames: list[str]) -> str:
         first, self._count = self._count + 1, self._count + len(frames)

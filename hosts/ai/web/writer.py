@@ -47,6 +47,11 @@ class Writer:
         calls = self.renderer.calls.items()
         return {id_: call.request for id_, call in calls if call.request and not call.is_decided}
 
+    @property
+    def has_last_response(self) -> bool:
+        """Whether the model has completed the answer, so that the chat may have stored it."""
+        return any(page_form(piece)["kind"] == "metadata" for piece in self._pieces)
+
     async def start(self) -> list[str]:
         await self.renderer.start()
         return self._take()
@@ -132,18 +137,23 @@ class Writer:
             renderer.add(event)
         return frames + self._take()
 
-    async def fail(self, text: str | None, *, has_ended: bool = True) -> list[str]:
+    async def fail(
+        self, text: str | None, ending: list[Stored] | None = None, *, has_ended: bool = True
+    ) -> list[str]:
         """End with an error, or as stopped if `text` is None.
 
         Args:
+            ending: The last events of the stored exchange, if they are known.
             has_ended: False if only this response has failed, and the answer goes on.
         """
         renderer, stream = self.renderer, self.renderer.protocol.stream
-        if has_ended:
+        if has_ended and ending is None:
             # The last event may tell how the stored exchange says that the answer has ended.
             last = page_form(self._pieces[-1]) if self._pieces else {}
             mark = last["description"] if last.get("kind") == "mark" else ""
-            await renderer.render(ending_event(mark or (FAILED if text else STOPPED)))
+            ending = [ending_event(mark or (FAILED if text else STOPPED))]
+        for event in ending or ():
+            await renderer.render(event)
         await renderer.close()
         frames = await self._corrected() if has_ended else []
         if text is None:

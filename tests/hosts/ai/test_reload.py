@@ -6,14 +6,20 @@ seeds, set `QUORATE_CHATS=100:200`.
 
 import asyncio
 import os
+from functools import partial
 from itertools import count, zip_longest
 from random import Random
 
 import pytest
 
 from quorate.ai import ChatApp
+from quorate.hosts.ai.conversation import messages_of
+from quorate.hosts.ai.partial_answer import STOPPED
+from quorate.hosts.ai.question_ids import by_question
+from quorate.hosts.ai.transcript import Transcript
 from quorate.hosts.ai.web import history
 from quorate.hosts.ai.web.protocol import SseId
+from quorate.hosts.ai.web.writer import Writer
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai import drawn_answers, npm_pages
 from tests.hosts.ai.drawn_answers import SCRIPTS, SECRET, draw_question, plain_question
@@ -167,9 +173,9 @@ class User:
         assert not lines, "\n".join([f"a page that loaded {when} differs:", *lines[:12]])
 
 
-async def converse(node, protocol, seed):
+async def converse(node, protocol, seed, cls=None, play=lambda user, host: user.converse()):
     random = Random(seed)
-    cls = random.choice(CHATS)
+    cls = cls or random.choice(CHATS)
     numbers = count()
     SCRIPTS.clear()
     npm_pages.send(node, action="reset")
@@ -181,7 +187,7 @@ async def converse(node, protocol, seed):
             return npm_pages.Page(node, f"tab{next(numbers)}", app, protocol)
 
         try:
-            await User(random, new_page).converse()
+            await play(User(random, new_page), cluster.hosts["a"])
         finally:
             print(cls.__name__, *(f"{key}: {script}" for key, script in SCRIPTS.items()), sep="\n")
 
@@ -194,6 +200,45 @@ def test_a_reloaded_page_equals_the_live_one(node, protocol, seed):
 
 def test_an_approval_stays_with_its_call_if_a_specialist_reuses_the_id(node):
     run_scenario(converse(node, "vercel-ai", 248))
+
+
+async def stop_ever_later(monkeypatch, user, host):
+    """Cancel each answer a little longer after its storing has begun, until that is too late."""
+    clear_draft, storing = Transcript.clear_draft, asyncio.Queue()
+
+    async def slowly(transcript, successor=None):
+        if successor and "unfinished" not in successor:
+            storing.put_nowait(next(by_question(messages_of(successor)))[0])
+            await pause(0.06)
+        return await clear_draft(transcript, successor)
+
+    monkeypatch.setattr(Transcript, "clear_draft", slowly)
+    user.page, is_whole = await user.load(), []
+    for delay_s in count(0, 0.004):
+        asking = asyncio.ensure_future(user.page.act("ask", **plain_question()))
+        run = host.runs.get(await storing.get())
+        await pause(delay_s)
+        await run.cancel()
+        user.check(await asking)
+        user.compare(await user.load(), f"after a stop at {delay_s} s")
+        if run.status == "done":
+            break
+        is_whole.append(STOPPED not in str(user.page.messages[-1]))
+    assert set(is_whole) == {False, True}, "stops must arrive before and after the commit"
+
+
+@pytest.mark.parametrize("cls", CHATS[1:])
+@pytest.mark.parametrize("protocol", ["vercel-ai", "ag-ui"])
+def test_a_stop_that_comes_too_late_leaves_the_answer_whole(node, protocol, cls, monkeypatch):
+    run_scenario(converse(node, protocol, 0, cls, partial(stop_ever_later, monkeypatch)))
+
+
+def test_a_late_stop_that_only_the_live_page_shows_is_noticed(node, monkeypatch):
+    monkeypatch.setattr(Writer, "has_last_response", False)
+    with pytest.raises(AssertionError, match="differs"):
+        test_a_stop_that_comes_too_late_leaves_the_answer_whole(
+            node, "vercel-ai", CHATS[0], monkeypatch
+        )
 
 
 def test_a_history_that_loses_a_message_is_noticed(node, monkeypatch):
