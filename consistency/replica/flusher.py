@@ -20,7 +20,7 @@ from quorate.consistency.replica.key_states import META, KeyStates
 from quorate.consistency.ring.placement import Ring
 from quorate.core import codec
 from quorate.core.clock import NO_TIMER, Scheduler
-from quorate.core.errors import StorageFull
+from quorate.core.errors import Stopped, StorageFull
 
 MARK = b"mark"
 Done = Callable[[Exception | None], object]
@@ -181,10 +181,26 @@ class Flusher:
         self.flush(flushed)
 
     def at_once(self, done: Done) -> None:
-        """Flush a point-in-time snapshot, by encoding all changed states in one loop iteration."""
+        """Flush a point-in-time snapshot, then call `done(error or None)`.
+
+        The changed states are encoded in slices. Only those that change meanwhile are encoded in
+        the loop iteration that takes the snapshot.
+        """
+        self.key_states.begin_flush()
+        self._prepare_snapshot(done)
+
+    def _prepare_snapshot(self, done: Done) -> None:
+        if self._stopped:
+            done(Stopped("the host is stopped or stopping"))
+        elif self.key_states.settle_some(self.config.flush_slice_keys):
+            self._take_snapshot(done)
+        else:
+            self.scheduler.call_soon(partial(self._prepare_snapshot, done))
+
+    def _take_snapshot(self, done: Done) -> None:
         disk = self.key_states.disk
         if disk.flushing:
-            disk.flush(lambda error: self.at_once(done) if error is None else done(error))
+            disk.flush(lambda error: self._take_snapshot(done) if error is None else done(error))
             return
         mark = self.snapshot()
         self.key_states.settle_all()

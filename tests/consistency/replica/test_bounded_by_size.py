@@ -20,6 +20,7 @@ from quorate.consistency.replica.key_states import StateCache
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import CrdtState, flat
 from quorate.core import codec
+from quorate.core.errors import Stopped
 from tests.consistency.merkle.support import Split
 from tests.consistency.replica.replica_tools import ReplicaCluster
 from tests.hosts.agents.runs.hosts import pause
@@ -143,6 +144,38 @@ def test_a_save_is_sliced_and_encodes_each_text_once(work, monkeypatch, has_bug)
     most, total = measure(town, work, 6)
     assert most == (TEXTS if has_bug else 3)
     assert +total == {"write_items": 2 * TEXTS}
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_the_snapshot_of_a_backup_is_sliced_and_has_the_latest_edit(work, monkeypatch, has_bug):
+    town = ReplicaCluster("a")
+    town.pass_time(1)
+    edit(town["a"], CHARACTERS)
+    town.pass_time(6)
+    if has_bug:
+        monkeypatch.setattr(key_states, "SLICE_HEAP_BYTES", 1 << 40)
+    replica, outcomes = town["a"].replica, []
+    edit(town["a"])
+
+    def back_up():
+        replica.flusher.at_once(outcomes.append)
+        replica.operate("s", "text0", "sequence", "insert", [0, ["z"]])
+
+    replica.flusher.scheduler.call_soon(back_up)
+    most, _ = measure(town, work, 1, lambda: bool(outcomes))
+    assert outcomes == [None] and (most >= TEXTS) == has_bug
+    assert has_bug or (most <= 4 and not replica.key_states.unsettled_keys)
+
+
+def test_a_stop_fails_a_snapshot_that_is_being_prepared(work):
+    town = ReplicaCluster("a")
+    town.pass_time(1)
+    edit(town["a"], CHARACTERS)
+    flusher, outcomes = town["a"].replica.flusher, []
+    flusher.at_once(outcomes.append)
+    flusher.stop()
+    town.pass_time(1)
+    assert [type(outcome) for outcome in outcomes] == [Stopped]
 
 
 @pytest.mark.parametrize("has_bug", [False, True])
