@@ -276,14 +276,16 @@ class FailoverPlacer:
         self.backlogs = {lease: self.backlogs[lease] for lease in leases if lease in self.backlogs}
         if not only_count:
             await self._place_wanted()
-            for lease in leases:
-                if lease in self.backlogs or machine.agents_on_count(lease) > BATCH_AGENTS:
-                    await self._place_busy(lease)
+            for lease in filter(self._has_backlog, leases):
+                await self._place_busy(lease)
             self._left = left  # the batches count those again
             for lease in leases:
                 await self._place_batch(lease)
         if only_count or self.backlogs:
             self._left = left + sum(map(machine.agents_on_count, leases))
+
+    def _has_backlog(self, lease: int) -> bool:
+        return lease in self.backlogs or self.group.machine.agents_on_count(lease) > BATCH_AGENTS
 
     async def _place_busy(self, lease: int) -> None:
         """Place the agents of a lease that are not dormant. They are looked for only once."""
@@ -397,6 +399,7 @@ class FailoverPlacer:
     async def _bind(self, record: AgentRecord, host: str, lease: int) -> None:
         # The work of a host that has stopped in good order is not suspected of a crash.
         mode = "move" if record.lease and has_survived(self.group.machine, record.lease) else "take"
+        is_handed_over = mode == "move" and self._has_backlog(record.lease)  # by a graceful stop
         try:
             await self.bindings.bind(
                 record.name, record.epoch, host, lease, mode, timeout=BIND_TIMEOUT_S
@@ -409,7 +412,7 @@ class FailoverPlacer:
             self._on_failed("unavailable")
         else:
             self._counts["placed"] += 1
-            if record.lease:
+            if record.lease and not is_handed_over:
                 self._failed_over[record.host][host] += 1
             self._progress += 1
 

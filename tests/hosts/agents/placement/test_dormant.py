@@ -183,6 +183,20 @@ async def test_a_stop_moves_the_agents_in_use_and_serves_the_others_until_it_end
         await asyncio.gather(working, return_exceptions=True)
 
 
+@pytest.mark.parametrize("on_leader", [False, True])
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_only_a_crash_is_logged_as_a_failover(is_killed, on_leader):
+    async with carts_on_one(on_leader=on_leader) as (cluster, victim, other):
+        await pause(3)
+        await (cluster.kill if is_killed else cluster.stop_host)(victim)
+        assert await other.agents.get(Cart, CARTS[-1]).add() == 1
+        await pause(10)
+        assert not backlog(other.agents)
+        events = [event for h in cluster.hosts.values() for event in h.runtime.host_log.recent()]
+        counts = [event["about"]["to"] for event in events if event["kind"] == "failover"]
+        assert sum(sum(to.values()) for to in counts) == len(CARTS) * is_killed
+
+
 def test_injected_bug_a_stop_moves_every_agent(monkeypatch, caplog):
     monkeypatch.setattr(drain, "DORMANT_S", 1000)
     with pytest.raises(AssertionError, match="moved them all"):
