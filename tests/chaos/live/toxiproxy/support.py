@@ -32,12 +32,13 @@ async def say(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, data: 
 
 
 async def rest_of(reader: asyncio.StreamReader) -> bytes:
-    """What comes until the connection is over. A proxy that ends it before it has read all that was
-    sent to it resets it."""
+    """Read until the connection ends. A proxy that closes it with unread bytes resets it."""
+    received = b""
     async with asyncio.timeout(SOON_S):
         with suppress(ConnectionResetError):
-            return await reader.read()
-    return b""
+            while chunk := await reader.read(4096):
+                received += chunk
+    return received
 
 
 async def create_proxy(api, name, upstream):

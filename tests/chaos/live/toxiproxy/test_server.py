@@ -84,7 +84,7 @@ async def test_a_black_hole_drops_one_direction(
         assert await say(reader, writer, b"before") == b"before"
         await api.add_toxic("p", Toxic("timeout", {"timeout": 0}))
         writer.write(b"lost")
-        answer = asyncio.ensure_future(reader.read(100))
+        answer = asyncio.ensure_future(rest_of(reader))
         await api.remove_toxic("p", "timeout_upstream")
         assert await answer == b""  # what was sent is lost, and the connection ends
 
