@@ -2,7 +2,7 @@
 
 from typing import Final
 
-VERSION = "0.4.0"
+VERSION = "0.5.0"
 
 COMMAND_VERSION: Final = 11
 """The newest version of the log's commands. `core/machine/commands.py` lists the versions."""
