@@ -30,6 +30,10 @@ class UsageError(QuorateError, ValueError):
     """The call can never succeed as written. Nothing was changed."""
 
 
+class Unsupported(UsageError):
+    """A host does not know a call, a command or an option. Nothing was changed."""
+
+
 class StepsChanged(UsageError):
     """The current code cannot replay a run, which is suspended until compatible code is
     deployed.

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from quorate.core.errors import QuorateError, UsageError
+from quorate.core.errors import QuorateError, Unsupported, UsageError
 
 OLD_RELEASE: Final = "0.1.0"
 """What 78b4aa7, c28c9a2 and faa06acc call themselves, if they name a release at all."""
@@ -66,10 +66,6 @@ _NEWER_FEATURES: Final = {
     ),
 }
 """How an earlier release refuses each feature that it lacks, and the release that added it."""
-
-
-class Unsupported(UsageError):
-    """A host does not know a call, a command or an option. Nothing was changed."""
 
 
 def from_old_host(error: QuorateError) -> QuorateError:

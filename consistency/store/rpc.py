@@ -39,6 +39,7 @@ from quorate.core.errors import (
     QuorateError,
     StaleReplica,
     Unavailable,
+    Unsupported,
     UsageError,
 )
 from quorate.core.group.idempotency import check_request_id
@@ -46,7 +47,7 @@ from quorate.core.group.loop_guard import fail_soon
 from quorate.core.group.rpc import STORE_WRITE, Reply
 from quorate.core.group.rpc import answer as answer_request
 from quorate.core.group.space_quota import RETRY_AFTER_S
-from quorate.core.old_releases import MALFORMED, Unsupported, refuses_request_id
+from quorate.core.old_releases import MALFORMED, refuses_request_id
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.value_checks import VALUE_DEPTH_MAX, fits
 

@@ -24,6 +24,7 @@ from quorate.core.errors import (
     Stopped,
     Unavailable,
     Unreadable,
+    Unsupported,
     UsageError,
 )
 from quorate.core.group.command_versions import CommandVersions
@@ -33,7 +34,6 @@ from quorate.core.machine.commands import LARGE_VERSION, Command
 from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
-from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry
 
 INLINE_BYTES_MAX = limits.VALUE_BYTES_MAX

@@ -28,11 +28,12 @@ from quorate.core.errors import (
     Refused,
     Stopped,
     Unavailable,
+    Unsupported,
     UsageError,
 )
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.transport import KEEPALIVE
-from quorate.core.old_releases import MALFORMED, NO_METHOD, UNSUPPORTED, Unsupported, from_old_host
+from quorate.core.old_releases import MALFORMED, NO_METHOD, UNSUPPORTED, from_old_host
 from quorate.core.overload_errors import (
     IS_TIMEOUT,
     TIMEOUT_REFUSALS,

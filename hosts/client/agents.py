@@ -11,10 +11,10 @@ from functools import partial
 from typing import Any, Unpack, cast
 
 from quorate.core.background_calls import resends_refusals
+from quorate.core.errors import Unsupported
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
-from quorate.core.old_releases import Unsupported
 from quorate.core.pagination import DEFAULT_LIMIT, Page
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent

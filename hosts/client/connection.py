@@ -31,12 +31,12 @@ from quorate.core.errors import (
     Stopped,
     Timeout,
     Unavailable,
+    Unsupported,
     UsageError,
 )
 from quorate.core.forks import keep_loop_from_children, tell_children
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
-from quorate.core.old_releases import Unsupported
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.hosts.client import frames

@@ -14,11 +14,11 @@ from quorate.core.errors import (
     QuorateError,
     Stopped,
     Unavailable,
+    Unsupported,
     UsageError,
 )
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.leases import Leases
-from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.envelope import shortened_trace, writable

@@ -28,8 +28,15 @@ import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from quorate.core import platform, typed
-from quorate.core.errors import ConfigError, LimitExceeded, NotCommitted, QuorateError, UsageError
-from quorate.core.old_releases import OLD_RELEASE, Unsupported, from_old_host
+from quorate.core.errors import (
+    ConfigError,
+    LimitExceeded,
+    NotCommitted,
+    QuorateError,
+    Unsupported,
+    UsageError,
+)
+from quorate.core.old_releases import OLD_RELEASE, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket

@@ -5,8 +5,8 @@ from __future__ import annotations
 from os.path import commonprefix
 from typing import cast
 
+from quorate.core.errors import Unsupported
 from quorate.core.group.kv import KV
-from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.subscriptions import RemoteStream
 from quorate.hosts.client.transport import RemoteTransport, RemoteWatch
 

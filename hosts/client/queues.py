@@ -20,13 +20,13 @@ from quorate.core.errors import (
     Stopped,
     StorageFailed,
     Unavailable,
+    Unsupported,
     UsageError,
 )
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb
-from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View, put_outcome

@@ -13,7 +13,7 @@ from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.error_logging import FailureLog, PersistentErrors
-from quorate.core.errors import UsageError
+from quorate.core.errors import Unsupported, UsageError
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.request_id_release import FORGET_TIMEOUT_S
@@ -25,7 +25,6 @@ from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
-from quorate.core.old_releases import Unsupported
 from quorate.hosts.client.connection import ClusterLink, log
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 

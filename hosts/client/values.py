@@ -13,8 +13,15 @@ from importlib import import_module
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import AgentError, LimitExceeded, QuorateError, Unreadable, UsageError
-from quorate.core.old_releases import UNSUPPORTED, Unsupported
+from quorate.core.errors import (
+    AgentError,
+    LimitExceeded,
+    QuorateError,
+    Unreadable,
+    Unsupported,
+    UsageError,
+)
+from quorate.core.old_releases import UNSUPPORTED
 from quorate.core.pagination import Page
 from quorate.core.typed.details import MarkedValue
 from quorate.core.value_checks import has_naive_time

@@ -13,8 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from quorate.core.errors import NotCommitted, QuorateError, Stopped
-from quorate.core.old_releases import Unsupported
+from quorate.core.errors import NotCommitted, QuorateError, Stopped, Unsupported
 from quorate.hosts.health.blocked_work import BlockedWork
 from quorate.hosts.health.client_registry import ClientRegistry
 from quorate.hosts.health.diagnosis import Findings, Report, evaluate

@@ -280,8 +280,9 @@ def isolated_answer(value: object, what: str) -> Any:
 _KNOWN: Final[dict[str, type[QuorateError]]] = {
     name: kind
     for name, kind in vars(errors).items()
-    if isinstance(kind, type) and issubclass(kind, QuorateError)
+    if isinstance(kind, type) and issubclass(kind, QuorateError) and kind is not errors.Unsupported
 }
+"""The errors that are sent and stored under their own name."""
 
 
 def shortened_trace(trace: str, chars_max: int = TRACEBACK_CHARS_MAX) -> str:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.errors import Overloaded, UsageError
+from quorate.core.errors import Overloaded, Unsupported, UsageError
 from quorate.core.machine.jobs.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
-from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
+from quorate.core.old_releases import NO_QUEUE_OPTION
 from quorate.hosts.user_code.value_validation import check_id
 
 NAME_BYTES_MAX: Final = 128

@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.process.environment import child_environment
 from quorate.core import old_releases
-from quorate.core.old_releases import Unsupported
+from quorate.core.errors import Unsupported
 from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.client.cluster_support import PATIENT, hosts, scenario, until
 from tests.live import release_peer
@@ -160,16 +160,18 @@ async def test_large_jobs_wait_for_a_worker_that_can_read_them(trees, version):
         with started(trees["c28c9a2"], "worker", host.admin_address):
             small += await queue.put_many(["a"] * 20)
             assert await asyncio.gather(*small) == [["old", 1]] * 22
-            revision = host.machine.revision
+            revision = host.runtime.group.machine.revision
             await asyncio.sleep(1)
-            assert host.machine.revision < revision + 20  # the large jobs do not circulate
+            assert (
+                host.runtime.group.machine.revision < revision + 20
+            )  # the large jobs do not circulate
             await take_all(queue, large)
 
             await until(lambda: host.runtime.queues.workers._fetchers)  # they wait again
             large = [await queue.put(LARGE, expires=600)]
             assert await (await queue.put("ab")) == ["old", 2]
             await take_all(queue, large)
-        assert host.machine.command_version == version
+        assert host.runtime.group.machine.command_version == version
 
 
 async def take_all(queue, jobs):
@@ -209,7 +211,7 @@ async def test_an_old_member_refuses_an_unknown_request_as_unsupported(trees, tm
         async with quorate.Host("a", data=tmp_path / "a", peers=peers, secret=SECRET) as host:
             await host.ready(60)
             with pytest.raises(Unsupported):
-                await host.group.requests.ask("b", "from.the.future", [], 60)
+                await host.runtime.group.requests.ask("b", "from.the.future", [], 60)
             findings = await host.survey.find(60, details=False)
             assert "b" in (findings.older if commit == "78b4aa7" else findings.reports)
 

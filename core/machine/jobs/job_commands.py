@@ -9,12 +9,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import codec
-from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.errors import LimitExceeded, Unsupported, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.argument_checks import integer, octets, text
 from quorate.core.machine.jobs.job_rows import PRIORITIES, RESULTS, STATUSES
 from quorate.core.machine.jobs.stage_names import LIST_BYTES_MAX, PREFIX
-from quorate.core.old_releases import NO_QUEUE_OPTION, Unsupported
+from quorate.core.old_releases import NO_QUEUE_OPTION
 from quorate.core.value_checks import fits
 
 # --------------------------------------------------------------------------------------------------

@@ -10,9 +10,9 @@ import asyncio
 from typing import Any, Final, TypedDict
 
 from quorate.core import tracing
-from quorate.core.errors import MailboxFull, UnknownClass, UsageError
+from quorate.core.errors import MailboxFull, UnknownClass, Unsupported, UsageError
 from quorate.core.machine.commands import FOLLOWS_VERSION, Policy
-from quorate.core.old_releases import NO_MESSAGE_OPTION, WITHOUT_NAIVE_TIME, Unsupported
+from quorate.core.old_releases import NO_MESSAGE_OPTION, WITHOUT_NAIVE_TIME
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import Retry
 from quorate.core.tasks import retrieve_error

@@ -25,9 +25,10 @@ from quorate.core.errors import (
     QuorateError,
     RemovedFromCluster,
     Unreadable,
+    Unsupported,
 )
 from quorate.core.group.applied_signal import AppliedSignal
-from quorate.core.old_releases import NO_CALL, OLD_RELEASE, WITHOUT_NAIVE_TIME, Unsupported
+from quorate.core.old_releases import NO_CALL, OLD_RELEASE, WITHOUT_NAIVE_TIME
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked

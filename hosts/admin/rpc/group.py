@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import NoLeader, Unavailable, UsageError
+from quorate.core.errors import NoLeader, Unavailable, Unsupported, UsageError
 from quorate.core.group.kv import RANGE_KEYS_MAX
 from quorate.core.group.namespaces import is_reserved
 from quorate.core.group.read_modify_write import comparable
@@ -23,7 +23,7 @@ from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
-from quorate.core.old_releases import NO_READ, Unsupported
+from quorate.core.old_releases import NO_READ
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
 from quorate.hosts.api.leases import check_leases

@@ -19,11 +19,12 @@ from quorate.core.errors import (
     QuorateError,
     Refused,
     Timeout,
+    Unsupported,
     UsageError,
 )
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
-from quorate.core.old_releases import OLD_RELEASE, Unsupported
+from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import OutcomeTracker
 from quorate.core.tasks import resolve

@@ -24,10 +24,10 @@ from quorate.core.errors import (
     RunStarted,
     StorageFull,
     UnknownClass,
+    Unsupported,
 )
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands
-from quorate.core.old_releases import Unsupported
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.retry_policy import after_failure
 from quorate.core.tasks import retrieve_error

@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import Unsupported, UsageError
 from quorate.core.group.admission import flow_of
 from quorate.core.machine import commands, ops
 from quorate.core.machine.agents import agent_commands as agents
@@ -19,7 +19,6 @@ from quorate.core.machine.jobs import job_commands as jobs
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.request_ids import scope_of
 from quorate.core.machine.txn import Transactions
-from quorate.core.old_releases import Unsupported
 from quorate.hosts.admin.rpc import group as handlers
 from quorate.hosts.admin.rpc.connection import CALLS
 from quorate.hosts.datadir.data_growth import adds_data

@@ -3,8 +3,8 @@
 import pytest
 
 import quorate
+from quorate.core.errors import Unsupported
 from quorate.core.group import rpc
-from quorate.core.old_releases import Unsupported
 from quorate.hosts.admin.rpc import connection, group
 from tests.hosts.client.cluster_support import connected, hosts, scenario
 
@@ -35,7 +35,7 @@ async def test_a_host_recognizes_a_reworded_refusal_and_ignores_the_old_text(mon
     monkeypatch.setattr(rpc, "NO_METHOD", "reworded")
     lookalike = quorate.UsageError("host 'b' has no method 'x'")
     async with hosts(2) as cluster:
-        asking, asked = (host.group.requests for host in cluster.hosts.values())
+        asking, asked = (host.runtime.group.requests for host in cluster.hosts.values())
         asked.handle("known", lambda peer, args, reply: reply(lookalike))
         with pytest.raises(Unsupported, match="reworded"):
             await asking.ask("b", "unknown", [], 60)

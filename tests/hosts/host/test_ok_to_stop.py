@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
-from quorate.core.old_releases import Unsupported
+from quorate.core.errors import Unsupported
 from quorate.hosts.health import collect
 from quorate.hosts.membership import members
 from tests.hosts.agents.runs.hosts import pause
@@ -33,7 +33,7 @@ async def fill(host, **options):
 
 
 def warnings(host):
-    return [text for text in host.stores.problems if "is stopping although" in text]
+    return [text for text in host.runtime.stores.problems if "is stopping although" in text]
 
 
 async def grow(cluster, **options):
@@ -98,9 +98,9 @@ async def test_the_copies_of_keys_count(cluster, /, replicas, expected):
 async def test_updates_that_only_one_host_has_count_and_its_stop_warns(cluster, /, monkeypatch):
     host = cluster.hosts["b"]
     store = await fill(host)
-    send = host.mesh.send
+    send = host.runtime.mesh.send
     monkeypatch.setattr(
-        host.mesh,
+        host.runtime.mesh,
         "send",
         lambda peer, message, *lane: (
             message.get("k") not in ("push", "ae") and send(peer, message, *lane)
@@ -271,8 +271,10 @@ async def test_updates_of_a_dead_host_count_until_it_returns_or_is_removed(
 ):
     host, dying = cluster.hosts["a"], cluster.hosts["e"]
     await fill(dying)
-    send = dying.mesh.send
-    monkeypatch.setattr(dying.mesh, "send", lambda peer, *rest: peer == "b" and send(peer, *rest))
+    send = dying.runtime.mesh.send
+    monkeypatch.setattr(
+        dying.runtime.mesh, "send", lambda peer, *rest: peer == "b" and send(peer, *rest)
+    )
     await asyncio.gather(
         *(dying.store("notes").put(key, 2, timeout=0.2) for key in KEYS), return_exceptions=True
     )

@@ -9,8 +9,8 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import codec
+from quorate.core.errors import Unsupported
 from quorate.core.machine.jobs import job_commands
-from quorate.core.old_releases import Unsupported
 from quorate.hosts.admin.rpc import queues as handlers
 from quorate.hosts.admin.rpc.call import checked
 from quorate.hosts.api import queues as http
@@ -79,7 +79,7 @@ def test_every_keyword_changes_the_stored_job(method):
 
     async def stored(host, **options):
         put = await getattr(host.queue("q"), method)([1], **options)
-        row, _ = host.machine.jobs.get("q", (put if method == "put" else put[0]).id)
+        row, _ = host.runtime.group.machine.jobs.get("q", (put if method == "put" else put[0]).id)
         return row._replace(at_us=0, revision=0)
 
     async def compare():
