@@ -62,7 +62,7 @@ class Operator:
         if leader is None or not leader.awake:
             return None
         host: Any = leader.host
-        node = host.driver.node
+        node = host.runtime.raft.node
         if not node.is_leader or node.commit_index < max(
             node.configuration_index, node.leadership.term_start
         ):
@@ -145,7 +145,7 @@ class Operator:
         for machine in self._world.running():
             host: Any = machine.host
             if machine.incarnation is not None and host.state == "running" and rng.random() < 0.5:
-                machine.incarnation.run(host.driver.compact)
+                machine.incarnation.run(host.runtime.raft.compact)
 
     # --- re-adding hosts --------------------------------------------------------------------------
 

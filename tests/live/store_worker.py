@@ -60,7 +60,7 @@ class Worker:
             await asyncio.sleep(PAUSE_S)
 
     async def dump(self) -> None:
-        replica = self.host.stores.replica
+        replica = self.host.runtime.stores.replica
         replica.settle()
         tell(
             "dump",

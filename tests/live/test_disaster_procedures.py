@@ -28,7 +28,7 @@ async def settle(cluster):
 
     async def state():
         hosts = cluster.hosts.values()
-        rings = {bootstrap_entry.ring_of(host.group.machine) for host in hosts}
+        rings = {bootstrap_entry.ring_of(host.runtime.group.machine) for host in hosts}
         return {host.configuration.voters for host in hosts}, {r and r[1:] for r in rings}
 
     names = tuple(sorted(cluster.hosts))

@@ -23,7 +23,7 @@ MIB = 1 << 20
 
 async def waste(host):
     """Leave 4 MiB of free pages in the state, as no API does at once for all of its tables."""
-    state = host.replicated.store
+    state = host.runtime.folder.state.store
     for value in (bytes(MIB), None):
         for key in (b"waste1", b"waste2", b"waste3", b"waste4"):
             state.put("meta", key, value) if value else state.delete("meta", key)
@@ -70,7 +70,10 @@ def test_a_host_trusts_its_rewritten_logs_after_a_crash(tmp_path, monkeypatch, c
         async with Cluster.local(1, folder=tmp_path, timeout_s=60, **FAST) as cluster:
             host = cluster.hosts["a"]
             await host.store("carts").put("ann", 1, consistency="eventual")
-            marks = host.runtime.folder._rollback_detector.mark, host.stores.parts.folder.mark
+            marks = (
+                host.runtime.folder._rollback_detector.mark,
+                host.runtime.stores.parts.folder.mark,
+            )
             assert len((await host.request("disk.compact"))["files"]) == 4
             await cluster.kill(host)
             host = await cluster.restart("a")
@@ -78,7 +81,7 @@ def test_a_host_trusts_its_rewritten_logs_after_a_crash(tmp_path, monkeypatch, c
             assert await host.store("carts").get("ann", level="local") == 1
             assert (
                 host.runtime.folder._rollback_detector.mark,
-                host.stores.parts.folder.mark,
+                host.runtime.stores.parts.folder.mark,
             ) == marks
 
     run_real(scenario())
@@ -130,14 +133,14 @@ async def test_a_snapshot_waits_for_a_rewrite_without_blocking_the_loop(
         compacting = asyncio.create_task(host.request("disk.compact"))
         await until(lambda: held_copy.began)
         with monkeypatch.context() as patch:
-            patch.setattr(host.driver, "on_message", lambda *_: None)
+            patch.setattr(host.runtime.raft, "on_message", lambda *_: None)
             for number in range(20):
                 await leader.kv.put("key", number)
             await leader.snapshot()
-            leader.driver.compact()
-            missed = host.driver.journal.last_index + 1
-            await until(lambda: leader.driver.journal.base_index > missed)
-        await until(lambda: host.driver._installing)
+            leader.runtime.raft.compact()
+            missed = host.runtime.raft.journal.last_index + 1
+            await until(lambda: leader.runtime.raft.journal.base_index > missed)
+        await until(lambda: host.runtime.raft._installing)
         await asyncio.sleep(1)
         held_copy.resume.set()
         assert "state" in [file["file"] for file in (await compacting)["files"]]
@@ -186,7 +189,7 @@ async def test_compaction_on_demand_waits_for_the_lock_and_for_room(
     async with host.lock(compaction.LOCK):
         with pytest.raises(Timeout, match="another host holds the lock"):
             await host.runtime.compactor.compact(0.1)
-        await until(lambda: not host.machine.lock(compaction.LOCK).waiters)
+        await until(lambda: not host.runtime.group.machine.lock(compaction.LOCK).waiters)
     with monkeypatch.context() as patch:
         patch.setattr(rewrite, "free_bytes", lambda path: MIB)
         with pytest.raises(StorageFull, match="MiB more than are free"):

@@ -87,7 +87,7 @@ async def test_deletes_free_full_disks_after_a_restart(tmp_path, mount, names, l
 async def test_the_small_disk_of_a_leader_stops_no_write(tmp_path, mount):
     mount("a", 48)
     async with Cluster.local(3, folder=tmp_path, timeout_s=60) as cluster:
-        if (leader := cluster.hosts["a"].group.leader) != "a":
+        if (leader := cluster.hosts["a"].runtime.group.leader) != "a":
             await cluster.hosts[leader].transfer_leadership("a")
         for number in range(300):
             await cluster.hosts["b"].kv.put(f"files/{number}", VALUE)

@@ -32,7 +32,7 @@ async def test_a_client_on_a_narrow_link_refuses_the_excess_and_keeps_its_lease(
             burst = await offer(lambda: client.kv.put("key", value), 200, 10)
             await asyncio.sleep(3)  # tidy-ok: the time that the manual allows for recovery
             after = await offer(lambda: client.kv.put("key", value), 10, 1)
-            assert cluster.hosts["a"].machine.lease(lease.id) is not None
+            assert cluster.hosts["a"].runtime.group.machine.lease(lease.id) is not None
             assert client.statistics()["connections_total"] == 1
             burst = counted(await burst)
             after = counted(await after)

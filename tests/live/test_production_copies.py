@@ -96,7 +96,7 @@ def test_a_backup_has_no_deleted_values(tmp_path):
             assert await host.kv.get("key") is None
             rows = host.runtime.folder.state.store.scan(REQUESTS)
             size_bytes = sum(len(key + row) + REQUEST_OVERHEAD_BYTES for key, row in rows)
-            assert host.machine.requests_size_bytes == size_bytes
+            assert host.runtime.group.machine.requests_size_bytes == size_bytes
 
     run_real(scenario())
 

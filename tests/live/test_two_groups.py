@@ -18,7 +18,7 @@ async def refuse_each_other(old: Host, new: list[Host]) -> None:
     """Until every host has heard why it cannot reach those of the other group."""
     pairs = [(old, host) for host in new] + [(host, old) for host in new]
     while not all(  # noqa: ASYNC110 - the story has its end
-        "belongs to group" in str(one.mesh.reachability()[other.id]) for one, other in pairs
+        "belongs to group" in str(one.runtime.mesh.reachability()[other.id]) for one, other in pairs
     ):
         await asyncio.sleep(0.05)
 

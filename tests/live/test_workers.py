@@ -59,7 +59,7 @@ async def test_a_dead_connection_costs_no_attempt_and_delays_a_job_once():
 
 async def until_standing(host, count):
     """Wait until this many takes of queue "q" stand, with no offer."""
-    waiters = lambda: host.machine.jobs.waiters("q", 0).values()  # noqa: E731
+    waiters = lambda: host.runtime.group.machine.jobs.waiters("q", 0).values()  # noqa: E731
     await until(lambda: sum(bool(one.host and not one.offered) for one in waiters()) == count)
 
 
@@ -188,7 +188,7 @@ async def test_an_idle_client_keeps_its_turn(previous_host, monkeypatch):
             await until_standing(cluster.hosts["b"], 1)
             monkeypatch.setattr(Waits, "_withdraw", lambda *args: withdrawals.append(args))
             if previous_host:  # a call on its previous connection ends only now
-                (waiter,) = host.machine.jobs.waiters("q", 0)
+                (waiter,) = host.runtime.group.machine.jobs.waiters("q", 0)
                 queues = cluster.hosts[previous_host].runtime.queues
                 queues.expect_waiter("q", 0, waiter, SILENT_WORKER_S)
             await asyncio.sleep(2 * SILENT_WORKER_S)  # tidy-ok: nothing may happen

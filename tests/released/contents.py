@@ -134,7 +134,7 @@ async def read(host: Host) -> Row:
     for space in ("", "apart"):
         for record in await host.kv.namespace(space).range(""):
             found[f"kv {space} {record.key}"] = repr(tuple(record)[1:6])
-    machine = host.machine
+    machine = host.runtime.group.machine
     for name in await host.registry.list():
         found[f"name {name.name}"] = repr(tuple(name)[1:6])
     leases = [lease for lease in machine.leases() if lease.ttl_ms == LONG_S * 1000]

@@ -50,7 +50,7 @@ def island(nemesis: Nemesis, rng: random.Random) -> None:
                 _trickle(machine, 10)
                 host: Any = machine.host
                 if host.state == "running":
-                    host.driver.compact()
+                    host.runtime.raft.compact()
 
     def come_back() -> None:
         nemesis.note("island: back comes", leader.id)
@@ -135,7 +135,7 @@ def fill_disks(nemesis: Nemesis, rng: random.Random) -> None:
                 if error.retry_after:
                     world.find("a delete was refused, although the disks have their reserve")
             await host.kv.put("island/full", 0)
-        if world.now < until and host.group.leads:
+        if world.now < until and host.runtime.group.leads:
             world.find("puts use up the reserve of the disks")
 
     set_space(DISK_BYTES // 4, DISK_BYTES)
@@ -155,9 +155,9 @@ def forge(nemesis: Nemesis, rng: random.Random) -> None:
         if machine.incarnation is None or host.state != "running" or rng.random() < 0.5:
             continue
         others = [other.id for other in machines if other is not machine]
-        for peer, message in forged_messages(rng, host.driver, others):
+        for peer, message in forged_messages(rng, host.runtime.raft, others):
             machine.incarnation.run(
-                lambda driver=host.driver, peer=peer, message=message: driver.on_message(
+                lambda driver=host.runtime.raft, peer=peer, message=message: driver.on_message(
                     peer, message
                 )
             )

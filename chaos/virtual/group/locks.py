@@ -79,7 +79,11 @@ class LockClients:
     def _is_granted(self, lock: Any) -> bool:
         """Return whether the newest state of the group names this caller as the holder."""
         hosts: list[Any] = [machine.host for machine in self._world.running()]
-        newest = max((host.machine for host in hosts), key=lambda one: one.revision, default=None)
+        newest = max(
+            (host.runtime.group.machine for host in hosts),
+            key=lambda one: one.revision,
+            default=None,
+        )
         return newest is not None and lock._owner in holders.holding(newest.lock(lock.name))
 
     def _enter(self, name: str, holding: CriticalSection) -> None:

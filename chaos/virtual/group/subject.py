@@ -91,12 +91,12 @@ class GroupSubject(Subject):
         for machine in self.world.running():
             host: Any = machine.host
             if host.state == "running":
-                drivers[machine.id] = host.driver
+                drivers[machine.id] = host.runtime.raft
                 if machine.awake:
                     # An entry stays in the cache until it is on disk, whatever its size.
                     unsynced_bytes = sum(len(op.value or "") for op in self.callers.huge)
                     cache_max = self._raft["cache_bytes_max"] + unsynced_bytes
-                    self.watch.check(self.world.now, machine.id, host.driver, cache_max)
+                    self.watch.check(self.world.now, machine.id, host.runtime.raft, cache_max)
         leaders = [driver for driver in drivers.values() if driver.node.is_leader]
         newest = max((driver.node.term for driver in drivers.values()), default=0)
         for leader in leaders:
@@ -137,7 +137,7 @@ class GroupSubject(Subject):
             return "some call has not ended"
         if not self._caught_up(hosts):
             return "some host has not caught up"
-        return self._has_unrest(max(host.group.term for host in hosts))
+        return self._has_unrest(max(host.runtime.group.term for host in hosts))
 
     def _caught_up(self, hosts: list[Any]) -> bool:
         """Return whether all hosts have caught up.
@@ -146,8 +146,8 @@ class GroupSubject(Subject):
         index. `RaftInvariants` compares their states entry by entry.
         """
         if len(self.options.subjects) == 1:
-            return len({host.machine.digest for host in hosts}) == 1
-        applied = [host.machine.applied_index for host in hosts]
+            return len({host.runtime.group.machine.digest for host in hosts}) == 1
+        applied = [host.runtime.group.machine.applied_index for host in hosts]
         self._last_index = self._last_index or max(applied)
         return min(applied) >= self._last_index
 
@@ -226,9 +226,9 @@ def _contents(machine: Machine) -> dict[str, tuple[str, int, int]]:
     host: Any = machine.host
     return {
         record.key: (
-            codec.loads(loaded(host.machine, record.value)),
+            codec.loads(loaded(host.runtime.group.machine, record.value)),
             record.version,
             record.mod_revision,
         )
-        for record in host.machine.kv_range(limit=KEYS_MAX)
+        for record in host.runtime.group.machine.kv_range(limit=KEYS_MAX)
     }

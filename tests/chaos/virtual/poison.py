@@ -71,7 +71,7 @@ class Farm:
         return world.leader()
 
     def machine_of(self, agent):
-        return self.world.machines[self.machine.host.group.machine.agent(agent).host]
+        return self.world.machines[self.machine.host.runtime.group.machine.agent(agent).host]
 
     def call(self, work, machine=None):
         """Return the result of `work(host)`."""
@@ -113,7 +113,7 @@ class Farm:
         return self.machine.host.agents.dead_letters()
 
     def records(self):
-        rows = self.machine.host.group.machine.kv_range(ns=CRASHES)
+        rows = self.machine.host.runtime.group.machine.kv_range(ns=CRASHES)
         return [row for row in rows if row.key != GIVEN_UP]
 
     def until(self, holds, bound_s=90):

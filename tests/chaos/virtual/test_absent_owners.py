@@ -73,7 +73,7 @@ def orphans_return(meanwhile):
             await asyncio.sleep(14)  # a hands its copies over
             block(cluster, "d", "e")
             await asyncio.sleep(10)
-            assert cluster.hosts["a"].stores.replica.ring[1:] == (("a", "b", "c"), None)
+            assert cluster.hosts["a"].runtime.stores.replica.ring[1:] == (("a", "b", "c"), None)
             await meanwhile(cluster, keys[0])
             await collect_tombstones(cluster)
             await rejoin(cluster)
@@ -91,7 +91,7 @@ async def restart(cluster, key):
 
 
 async def move_on(cluster, key):
-    await cluster.hosts["c"].stores.drain(30)
+    await cluster.hosts["c"].runtime.stores.drain(30)
 
 
 async def wait(cluster, key):
@@ -168,7 +168,9 @@ def test_removing_running_hosts_loses_no_key(replicas, removed, monkeypatch):
                 await cluster.hosts["a"].members.remove(name, timeout=30)
                 await cluster.kill(name)
             await asyncio.sleep(8)
-            assert cluster.hosts["a"].stores.replica.ring.before is None, "the move is finished"
+            assert cluster.hosts["a"].runtime.stores.replica.ring.before is None, (
+                "the move is finished"
+            )
             return await stores["a"].keys() == keys
 
     assert run_scenario(scenario())
@@ -185,7 +187,7 @@ async def test_hosts_can_be_replaced_one_by_one_while_health_says_when():
             host = cluster.hosts[via]
             await cluster.stop_host(old)
             await host.members.remove(old, timeout=20)
-            await host.wait_until(lambda h=host, o=old: not h.members.get(o) or None, 5, "")
+            await host._wait_until(lambda h=host, o=old: not h.members.get(o) or None, 5, "")
             assert [problem.kind for problem in (await host.health()).problems] == ["keys_moving"]
             joiner = await cluster.restart(new, peers={}, join=True)
             await host.members.add(new, joiner.address, timeout=20)

@@ -27,7 +27,7 @@ async def reads_after_a_loss():
         for note in notes:
             await note.write()
         await pause(1)
-        plane = a.stores.request_handler.plane
+        plane = a.runtime.stores.request_handler.plane
         await plane.lost_keys.record(["gone"], plane.replica.hlc.now(0))
         return [await note.read() for note in notes] == names
 

@@ -114,7 +114,7 @@ async def test_shared_pages_are_bounded_and_hide_no_compaction(
         host = cluster.hosts["a"]
         await fill(host.kv, 3000)
         await take(host.kv.watch("key/", from_revision=1), 3000, [])
-        pages = host.group.history._pages
+        pages = host.runtime.group.history._pages
         assert 0 < len(pages) <= 3
         monkeypatch.setattr(watch_history.EventLog, "oldest_revision", 3000)
         with pytest.raises(quorate.Compacted):
@@ -144,7 +144,7 @@ async def test_cancelled_turns_lose_nothing_and_errors_reach_their_reader(
         host = cluster.hosts["a"]
         await fill(host.kv, 60)
         watches = [host.kv.watch("key/", from_revision=1) for _ in range(4)]
-        failing = host.group.history.take_turn(lambda: 1 // 0)
+        failing = host.runtime.group.history.take_turn(lambda: 1 // 0)
         *found, error = await asyncio.gather(
             *map(impatient, watches), failing, return_exceptions=True
         )

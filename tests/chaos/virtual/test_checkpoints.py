@@ -26,7 +26,7 @@ async def memory_after_abandoned_move(late):
         a, b = cluster.hosts["a"], cluster.hosts["b"]
         agent = await a.agents.start(Cold, "cold", hints={"host": "a"})
         await agent.recall()
-        record = a.machine.agent("cold")
+        record = a.runtime.group.machine.agent("cold")
         leftover = ("cold", record.life, record.epoch, ("stale", {}))
         if not late:
             b.runtime.agents.parts.activations.prepare(*leftover)

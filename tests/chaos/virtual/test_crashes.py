@@ -25,7 +25,7 @@ def failure_of(farm, piece):
         run = farm.run(piece)
         return run.describe()["error"] if run.status == "failed" else ""
     if kind == "start":
-        return GIVEN_UP if farm.machine.host.group.machine.agent(piece) is None else ""
+        return GIVEN_UP if farm.machine.host.runtime.group.machine.agent(piece) is None else ""
     return next((letter.why for letter in farm.dead_letters() if letter.target == piece), "")
 
 
@@ -123,7 +123,9 @@ def test_an_agent_whose_on_activate_kills_its_host_is_marked_as_failed():
         farm.call(lambda host: host.agents.start(Eager, "eager"))
         farm.poison.add("eager")
         farm.kill(farm.machine)
-        assert farm.until(lambda: farm.machine.host.group.machine.agent("eager").status == "failed")
+        assert farm.until(
+            lambda: farm.machine.host.runtime.group.machine.agent("eager").status == "failed"
+        )
         farm.world.go(5)
         assert farm.crashed["eager"] == 4  # the first crash was an ordinary one
 

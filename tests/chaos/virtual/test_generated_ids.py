@@ -39,7 +39,9 @@ def stored_ids(cluster: VirtualCluster) -> tuple[int, int]:
                 if name.startswith(store_ids.STORE):
                     states: list[Any] = [replica.read(name, key) for key in replica.keys(name)]
                     count += sum(any(one.value for one in state.entries) for state in states)
-    return max(host.machine.requests_size_bytes for host in cluster.hosts.values()), count
+    return max(
+        host.runtime.group.machine.requests_size_bytes for host in cluster.hosts.values()
+    ), count
 
 
 def calls_of(host: quorate.Host, name: str) -> dict[str, Call]:
@@ -79,7 +81,7 @@ async def check_every_call_forgets() -> None:
                 assert stored_ids(cluster) != (0, 0), f"{what} stored no ID"
                 await asyncio.sleep(1)
                 assert stored_ids(cluster) == (0, 0), f"{what} left its ID"
-        assert len({host.machine.digest for host in cluster.hosts.values()}) == 1
+        assert len({host.runtime.group.machine.digest for host in cluster.hosts.values()}) == 1
 
 
 def test_every_call_forgets_its_generated_id() -> None:
@@ -108,7 +110,7 @@ async def test_given_ids_are_kept() -> None:
 
 def lose_first_answer(host: quorate.Host, *, is_applied: bool) -> list[Any]:
     """End the next `once` command with an unknown outcome. The list receives that command."""
-    propose, lost = host.group.propose, list[Any]()
+    propose, lost = host.runtime.group.propose, list[Any]()
 
     async def losing(command: Any, size_bytes: int, timeout: float | None) -> Any:
         if lost or command[0] != ops.ONCE:
@@ -118,7 +120,7 @@ def lose_first_answer(host: quorate.Host, *, is_applied: bool) -> list[Any]:
             await propose(command, size_bytes, timeout)
         raise quorate.OutcomeUnknown("the answer was lost")
 
-    host.group.propose = losing
+    host.runtime.group.propose = losing
     return lost
 
 
@@ -129,7 +131,7 @@ async def check_late_copy() -> None:
         lost = lose_first_answer(host, is_applied=False)
         await host.kv.put("key", 1, retry=2)
         await asyncio.sleep(60)
-        await host.group.propose(lost[0], 100, None)
+        await host.runtime.group.propose(lost[0], 100, None)
         record = await host.kv.get_record("key")
         assert record is not None and record.version == 1, "applied twice"
 
@@ -150,9 +152,9 @@ async def check_repeat_with_reported_id() -> None:
             await host.leases.grant(1000, retry=2)
         host.leases.keep = keep
         await asyncio.sleep(60)
-        leases = host.machine.statistics()["leases"]
+        leases = host.runtime.group.machine.statistics()["leases"]
         await host.leases.grant(1000, request_id=raised.value.request_id)
-        assert host.machine.statistics()["leases"] == leases, "applied twice"
+        assert host.runtime.group.machine.statistics()["leases"] == leases, "applied twice"
 
 
 @pytest.mark.parametrize("check", [check_late_copy, check_repeat_with_reported_id])
@@ -210,12 +212,12 @@ async def test_nothing_is_forgotten_before_the_switch() -> None:
         host = cluster.hosts["a"]
         await host.kv.put("key", 1, retry=2)
         await asyncio.sleep(3)
-        size_bytes = host.machine.requests_size_bytes
+        size_bytes = host.runtime.group.machine.requests_size_bytes
         assert size_bytes
         await host.finalize_upgrade()
         await host.kv.put("key", 1, retry=2)
         await asyncio.sleep(3)
-        assert host.machine.requests_size_bytes == size_bytes
+        assert host.runtime.group.machine.requests_size_bytes == size_bytes
 
 
 @pytest.mark.runner(run=run)

@@ -12,7 +12,9 @@ MIB = 1 << 20
 
 
 def history_bytes(cluster):
-    return {host.machine.statistics()["events_bytes"] for host in cluster.hosts.values()}
+    return {
+        host.runtime.group.machine.statistics()["events_bytes"] for host in cluster.hosts.values()
+    }
 
 
 @pytest.mark.parametrize("hosts", [1, 3])

@@ -66,13 +66,15 @@ def test_a_host_that_would_stop_at_the_log_is_refused(
         if injected:
             await b.members.add("d", "d:1")
             await joining.ready()
-            assert joining.machine.request_generation, "an old release would have stopped here"
+            assert joining.runtime.group.machine.request_generation, (
+                "an old release would have stopped here"
+            )
             return
         with pytest.raises(
             MembershipRefused, match=r"version \d+, .* host d supports only 3: install"
         ):
             await b.members.add("d", "d:1")
-        assert b.members.get("d") is None and not joining.machine.applied_index
+        assert b.members.get("d") is None and not joining.runtime.group.machine.applied_index
         monkeypatch.undo()
         await cluster.restart("d", join=True)
         assert (await b.members.add("d", "d:1")).role == "voter"

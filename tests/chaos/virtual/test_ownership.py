@@ -62,7 +62,7 @@ async def test_an_update_with_fewer_replicas_is_not_taken_for_deleted():
 async def test_a_stale_copy_does_not_bring_a_deleted_value_back():
     async with running(3, replicas=2) as (cluster, stores):
         key, a = key_owned(cluster, not_by="a"), stores["a"]
-        cluster.hosts["a"].stores.rebalancer.release.work = lambda: None  # keeps its copy
+        cluster.hosts["a"].runtime.stores.rebalancer.release.work = lambda: None  # keeps its copy
         await a.update(key, increment, default=99)
         await a.delete(key)
         assert await a.keys() == await stores["b"].keys() == []
@@ -76,7 +76,7 @@ def fetched_copy_stays():
         async with running(3, replicas=2) as (cluster, stores):
             key, a = key_owned(cluster, not_by="a"), stores["a"]
             await a.put(key, 100, wait_for=2)
-            writes = cluster.hosts["a"].stores.request_handler.parts("s").writes
+            writes = cluster.hosts["a"].runtime.stores.request_handler.parts("s").writes
             caught_up = writes.caught_up
 
             async def slowly(*args):
@@ -133,7 +133,7 @@ async def test_listings_agree_with_reads_on_every_host():
 async def test_a_listing_skips_unavailable_hosts_but_not_other_errors():
     async with running(3, replicas=2) as (cluster, stores):
         await stores["a"].put("k", 1, wait_for=2)
-        listing = cluster.hosts["b"].stores.request_handler.parts("s").listing
+        listing = cluster.hosts["b"].runtime.stores.request_handler.parts("s").listing
         listing.for_peer = Mock(side_effect=quorate.NotCommitted("not now"))
         assert await stores["a"].keys() == ["k"]
         listing.for_peer = Mock(side_effect=quorate.UsageError("bad request"))

@@ -120,7 +120,7 @@ def test_an_id_is_known_for_an_hour_and_no_longer_than_two(monkeypatch: pytest.M
         await asyncio.sleep(4.5)
         assert await kv.put("k", 2, request_id="r-1") == first
         await asyncio.sleep(7)
-        assert cluster.hosts["a"].machine.requests_size_bytes == 0
+        assert cluster.hosts["a"].runtime.group.machine.requests_size_bytes == 0
         assert await kv.put("k", 3, request_id="r-1") != first
 
     run(cluster, scenario())
@@ -160,15 +160,15 @@ async def test_an_owner_that_has_not_heard_of_an_update_makes_it_again(
     here, there = (host.store("carts").pn_counter("n") for host in (a, b))
     await here.increment(0, request_id="first", wait_for=3)
     for other in (b, c):
-        a.mesh.set_override(other.id, "nowhere:1")
-        other.mesh.set_override(a.id, "nowhere:1")
+        a.runtime.mesh.set_override(other.id, "nowhere:1")
+        other.runtime.mesh.set_override(a.id, "nowhere:1")
     for request_id in ("same host", "another"):
         with pytest.raises(OutcomeUnknown):
             await here.increment(1, request_id=request_id, wait_for=2, timeout=0.5)
     await there.increment(1, request_id="another")
     for other in (b, c):
-        a.mesh.set_override(other.id, None)
-        other.mesh.set_override(a.id, None)
+        a.runtime.mesh.set_override(other.id, None)
+        other.runtime.mesh.set_override(a.id, None)
     await here.increment(1, request_id="same host", wait_for=3, retry=5, timeout=20)
     await asyncio.sleep(5)
     assert [await one.value() for one in (here, there)] == [3, 3], "one, and two for the other"

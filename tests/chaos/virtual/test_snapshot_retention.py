@@ -21,11 +21,11 @@ def leader_log_mib_after_a_receiver_died():
             await cluster.kill(absent)
             for number in range(10):
                 await leader.kv.put(f"data/{number}", bytes(200_000), timeout=30)
-            leader.driver.compact()
+            leader.runtime.raft.compact()
             await asyncio.sleep(2)
             await cluster.restart(absent)
             async with asyncio.timeout(20):
-                while not leader.driver.sender.sent_count:  # noqa: ASYNC110
+                while not leader.runtime.raft.sender.sent_count:  # noqa: ASYNC110
                     await asyncio.sleep(0.001)
             await cluster.kill(absent)
             for value in [bytes(200_000)] * 150:
@@ -33,7 +33,7 @@ def leader_log_mib_after_a_receiver_died():
             for _ in range(20):
                 await leader.kv.put("small", 1)
                 await asyncio.sleep(0.25)
-            return leader.driver.journal.bytes_since_base >> 20
+            return leader.runtime.raft.journal.bytes_since_base >> 20
 
     return run_scenario(scenario())
 
@@ -56,9 +56,9 @@ async def test_an_unused_snapshot_is_deleted(monkeypatch):
             await host.kv.put("key", value)
             await host.snapshot()
             await asyncio.sleep(5)
-            assert host.replicated.latest() is not None
+            assert host.runtime.folder.state.latest() is not None
             await asyncio.sleep(10)
-            assert host.replicated.latest() is None
+            assert host.runtime.folder.state.latest() is None
         assert await host.kv.get("key") == 1
 
 
@@ -69,17 +69,17 @@ async def test_a_connected_receiver_that_makes_no_progress_does_not_stop_log_com
         await cluster.kill(slow)
         for number in range(10):
             await leader.kv.put(f"data/{number}", bytes(200_000), timeout=30)
-        leader.driver.compact()
+        leader.runtime.raft.compact()
         await asyncio.sleep(2)
-        leader.driver.sender._send = lambda peer, message: False
+        leader.runtime.raft.sender._send = lambda peer, message: False
         await cluster.restart(slow)
         await asyncio.sleep(3)
-        base = leader.driver.journal.base_index
+        base = leader.runtime.raft.journal.base_index
         for _ in range(180):
             await leader.kv.put("document", bytes(200_000), timeout=30)
             await asyncio.sleep(0.1)
-        assert leader.driver.sender.held_index() > base + 50
-        assert leader.driver.journal.bytes_since_base >> 20 <= 24
+        assert leader.runtime.raft.sender.held_index() > base + 50
+        assert leader.runtime.raft.journal.bytes_since_base >> 20 <= 24
 
 
 async def install_and_withhold_entries(cluster, monkeypatch):
@@ -89,14 +89,16 @@ async def install_and_withhold_entries(cluster, monkeypatch):
     await cluster.kill(slow)
     for number in range(10):
         await leader.kv.put(f"data/{number}", number)
-    leader.driver.compact()
+    leader.runtime.raft.compact()
     await asyncio.sleep(2)
     await leader.snapshot()
     await leader.kv.put("later", 1)
-    progress, may_send = leader.driver.node.leadership.progress[slow], Progress.may_send
+    progress, may_send = leader.runtime.raft.node.leadership.progress[slow], Progress.may_send
 
     def may_send_to_others(self, *args):
-        return not (self is progress and leader.driver.sender.sent_count) and may_send(self, *args)
+        return not (self is progress and leader.runtime.raft.sender.sent_count) and may_send(
+            self, *args
+        )
 
     monkeypatch.setattr(Progress, "may_send", may_send_to_others)
     await cluster.restart(slow)
@@ -111,13 +113,13 @@ async def test_a_receiver_catches_up_from_the_log_after_its_snapshot(monkeypatch
         leader, progress = await install_and_withhold_entries(cluster, monkeypatch)
         if has_bug:
             progress.installed = None
-        leader.driver.compact()
+        leader.runtime.raft.compact()
         await asyncio.sleep(2)
         monkeypatch.undo()
         await asyncio.sleep(5)
         assert [await host.kv.get("later") for host in cluster.hosts.values()] == [1, 1, 1]
-        assert leader.driver.sender.sent_count == 1 + has_bug
-        assert leader.driver.sender.held_index() is None
+        assert leader.runtime.raft.sender.sent_count == 1 + has_bug
+        assert leader.runtime.raft.sender.held_index() is None
 
 
 async def test_a_receiver_that_never_catches_up_does_not_stop_log_compaction(monkeypatch):
@@ -126,4 +128,4 @@ async def test_a_receiver_that_never_catches_up_does_not_stop_log_compaction(mon
         for _ in range(180):
             await leader.kv.put("document", bytes(200_000), timeout=30)
             await asyncio.sleep(0.1)
-        assert leader.driver.journal.bytes_since_base >> 20 <= 24
+        assert leader.runtime.raft.journal.bytes_since_base >> 20 <= 24

@@ -42,8 +42,10 @@ def test_a_host_that_was_away_brings_nothing_back(name):
                 await old.events("log").append(2, consistency=level)
             for host in cluster.hosts.values():
                 assert name not in host.runtime.stores.replica.key_states.stores
-                assert not any(host.machine.kv_range(ns=ns + name) for ns in ("s:", "e:"))
-                assert not host.machine.tombstones.page("s:" + name, "", 1)
+                assert not any(
+                    host.runtime.group.machine.kv_range(ns=ns + name) for ns in ("s:", "e:")
+                )
+                assert not host.runtime.group.machine.tombstones.page("s:" + name, "", 1)
             assert (await a.health()).ok
 
     run_scenario(scenario())

@@ -61,7 +61,7 @@ def test_an_owner_that_cannot_open_its_stores_is_passed_over() -> None:
 
     with world.isolated():
         assert run_on_host(world, leader, count, 30.0) == list(range(1, 21))
-    assert not full.host.stores.is_open
+    assert not full.host.runtime.stores.is_open
     world.end()
 
 
@@ -78,7 +78,9 @@ def test_a_session_never_updates_a_key_from_less_than_it_wrote(hosts) -> None:
         store, session = host.store("counts", replicas=1), host.session()
         await store.get("any")
         await asyncio.sleep(2)
-        owned = [key for key in keys if host.stores.replica.owners("counts", key) == (away.id,)]
+        owned = [
+            key for key in keys if host.runtime.stores.replica.owners("counts", key) == (away.id,)
+        ]
         for key in owned:
             await store.put(key, 100, session=session)
         await asyncio.sleep(2)
@@ -99,7 +101,7 @@ def test_a_session_never_updates_a_key_from_less_than_it_wrote(hosts) -> None:
         for link in world.network.of(away.id):
             world.network.block(link, 0.0)
         world.go(16.0)
-        assert away.id not in leader.host.stores.replica.ring.hosts
+        assert away.id not in leader.host.runtime.stores.replica.ring.hosts
         assert run_on_host(world, leader, update, 30.0) == ["refused"] * len(owned) != []
         world.network.heal()
         world.go(10.0)
@@ -119,7 +121,7 @@ def test_an_update_that_waits_while_its_key_moves_away_keeps_the_value() -> None
 
     def key_of(host, before, after):
         def first(hosts, key):
-            return ranking(hosts, host.stores.replica.partition_of("counts", key))[0]
+            return ranking(hosts, host.runtime.stores.replica.partition_of("counts", key))[0]
 
         keys = (f"k{number}" for number in range(1000))
         return next(k for k in keys if (first("abc", k), first("abcd", k)) == (before, after))
@@ -154,7 +156,9 @@ def test_an_update_that_waits_while_its_key_moves_away_keeps_the_value() -> None
         token = run_on_host(world, away, write_in_a_session)
         owner.spawn(update(owner.host))
         learners.admit(world, newcomer)
-        assert world.go_until(lambda: owner.host.stores.replica.read("counts", key) is None, 45.0)
+        assert world.go_until(
+            lambda: owner.host.runtime.stores.replica.read("counts", key) is None, 45.0
+        )
         world.network.heal()
         world.go(10.0)
     assert (given, world.findings) == ([100], [])

@@ -23,7 +23,7 @@ def frequent_passes(monkeypatch):
 
 
 def tombstone_count(cluster):
-    machines = [host.machine for host in cluster.hosts.values()]
+    machines = [host.runtime.group.machine for host in cluster.hosts.values()]
     return max(len(machine.tombstones.page("s:s", "", 100)) for machine in machines)
 
 
@@ -100,7 +100,7 @@ async def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again(
         store, session = host.store("s"), host.session()
         await store.put("k", 1, consistency="strong")
         await store.delete("k", consistency="strong")
-        deleted_at = host.machine.applied_index
+        deleted_at = host.runtime.group.machine.applied_index
         await asyncio.sleep(COLLECTED_S)
         assert tombstone_count(cluster) == 0
         assert await store.get("k", session=session) is None
@@ -135,10 +135,10 @@ async def test_tombstones_from_before_the_upgrade_are_collected():
             await host.store("s").put(key, 1)
             await host.store("s").delete(key, consistency="strong")
         await asyncio.sleep(10)
-        assert len(host.machine.kv_range(ns="s:s")) == len(KEYS)
+        assert len(host.runtime.group.machine.kv_range(ns="s:s")) == len(KEYS)
         await host.request("cluster.finalize_upgrade")
         await asyncio.sleep(COLLECTED_S)
-        assert not host.machine.kv_range(ns="s:s")
+        assert not host.runtime.group.machine.kv_range(ns="s:s")
         assert (await visible(cluster), tombstone_count(cluster)) == (set(), 0)
 
 
@@ -177,17 +177,17 @@ async def test_an_agent_sees_its_delete_and_the_right_versions_after_a_collectio
         owners = agent.progress.keyspace.homes(agent.progress.keys.turns)
         lagging = next(owner for owner in owners[1:] if owner != leader)
         await asyncio.sleep(2)
-        cluster.hosts[lagging].driver._apply = lambda: None
+        cluster.hosts[lagging].runtime.raft._apply = lambda: None
         async with agent.turn():
             await agent.state.delete("k", consistency="strong")
-        deleted_at = place.host.machine.applied_index
+        deleted_at = place.host.runtime.group.machine.applied_index
         await asyncio.sleep(COLLECTED_S)
         agent.state.close()
         agent = await place.open(agent.holder.record)
         agent.progress.preferred_owner, session = lagging, place.host.session()
         assert await agent.state.get("k", session=session) is None
         assert session.past.strong >= deleted_at
-        del cluster.hosts[lagging].driver._apply
+        del cluster.hosts[lagging].runtime.raft._apply
         async with agent.turn():
             await agent.state.put("new", 1, consistency="strong")
             shown = (await agent.state.get_entry("new", level="linearizable")).version.seq

@@ -79,12 +79,14 @@ async def test_finalizing_returns_with_the_switch():
         host = cluster.hosts["a"]
         await asyncio.sleep(1)
         call = asyncio.ensure_future(host.finalize_upgrade())
-        await result_as_soon_as(lambda: host.machine.command_version == COMMAND_VERSION, call)
+        await result_as_soon_as(
+            lambda: host.runtime.group.machine.command_version == COMMAND_VERSION, call
+        )
 
 
 async def test_the_wait_for_a_switch_ends_at_its_deadline_or_with_the_host():
     async with VirtualCluster.local(1, **FAST, command_version_max=4) as cluster:
-        versions = cluster.hosts["a"].group.versions
+        versions = cluster.hosts["a"].runtime.group.versions
         assert not await versions.wait_for_switch(COMMAND_VERSION, 1)
         call = await waiting(versions.wait_for_switch(COMMAND_VERSION, 60))
     with pytest.raises(quorate.Stopped):

@@ -234,7 +234,7 @@ def starts_while_moving(kind):
             for number in range(12):
                 await pause(5)
                 await host.agents.move("worker", "bc"[number % 2])
-            assert not host.group.machine.kv_range(ns=failure_counts.FAILURES)
+            assert not host.runtime.group.machine.kv_range(ns=failure_counts.FAILURES)
             return list(calls), len(host.agents.dead_letters())
 
     return run(scenario())

@@ -115,7 +115,7 @@ class Scene(Farm):
             letters = await topic.dead_letters()
             return letters and (lambda: topic.retry(letters[0].id))
         if self.kind == "child":
-            is_dead = host.group.machine.agent("boss") is None
+            is_dead = host.runtime.group.machine.agent("boss") is None
             return is_dead and (lambda: host.agents.start(quorate.Supervisor({"a": Child}), "boss"))
         return next((one.retry for one in host.agents.dead_letters()), None)
 

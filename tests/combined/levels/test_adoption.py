@@ -22,15 +22,15 @@ def now():
 
 
 def strong_writes(host):
-    return host.stores.request_handler.plane.strong.statistics()["writes_total"]
+    return host.runtime.stores.request_handler.plane.strong.statistics()["writes_total"]
 
 
 def owner_reads(host):
-    return host.stores.request_handler.forward.statistics()["store.read_total"]
+    return host.runtime.stores.request_handler.forward.statistics()["store.read_total"]
 
 
 def owners(cluster, key):
-    return cluster.hosts["a"].stores.replica.owners("s", key)
+    return cluster.hosts["a"].runtime.stores.replica.owners("s", key)
 
 
 @pytest.mark.parametrize("size", [1, 3, 5])
@@ -402,7 +402,9 @@ async def test_a_write_that_arrives_during_a_strong_update_is_on_the_conflict_fe
 
 
 def tombstone_holders(cluster):
-    return {name for name, host in cluster.hosts.items() if host.stores.replica.read("s", "k")}
+    return {
+        name for name, host in cluster.hosts.items() if host.runtime.stores.replica.read("s", "k")
+    }
 
 
 async def weak_delete_reaches_an_owner_before_the_strong_value(monkeypatch):
@@ -410,7 +412,7 @@ async def weak_delete_reaches_an_owner_before_the_strong_value(monkeypatch):
         leader = (await cluster.leader()).id
         lagging = min(set(stores) - {leader})
         with monkeypatch.context() as patch:
-            strong = cluster.hosts[lagging].stores.request_handler.plane.strong
+            strong = cluster.hosts[lagging].runtime.stores.request_handler.plane.strong
             index = strong.applied_index
             behind = property(
                 lambda own: index if own is strong else own._group.machine.applied_index
@@ -436,7 +438,9 @@ def test_a_tombstone_that_is_collected_too_early_is_caught(monkeypatch):
 async def test_repair_returns_a_collected_tombstone_that_hides_a_strong_value(monkeypatch):
     async with running(3, consistency="strong") as (cluster, stores):
         with monkeypatch.context() as patch:
-            patch.setattr(cluster.hosts["b"].stores.replica.merger, "pinned", lambda *args: False)
+            patch.setattr(
+                cluster.hosts["b"].runtime.stores.replica.merger, "pinned", lambda *args: False
+            )
             await stores["a"].put("k", "strong")
             await stores["a"].delete("k", **EVENTUAL)
             await pass_time(10)

@@ -65,7 +65,7 @@ async def move_to_non_owner(cluster, account):
     """Return a function that counts the store requests of the agent's new host."""
     target = min(set(cluster.hosts) - set(await account.owners()))
     await cluster.hosts["a"].agents.move("account", target)
-    forward = cluster.hosts[target].stores.request_handler.forward
+    forward = cluster.hosts[target].runtime.stores.request_handler.forward
     return lambda: sum(count for name, count in forward.statistics().items() if "store." in name)
 
 

@@ -162,7 +162,7 @@ async def test_large_calls_on_a_narrow_link_leave_room_for_other_work(
         return agent.quick(bytes(50_000)) if direction == "arguments" else agent.download(50_000)
 
     host = cluster.hosts["a"]
-    term = host.group.term
+    term = host.runtime.group.term
     other = await host.agents.start(Worker, "other", hints={"host": "b"})
     calls = asyncio.create_task(offer(lambda: other.work(0), 2, 10))
     writes = [
@@ -176,7 +176,7 @@ async def test_large_calls_on_a_narrow_link_leave_room_for_other_work(
         written = await (await task)
         assert counted(written).keys() == {"ok"} and slowest_s(written, "ok") < 1.5
     assert counted(await (await calls))["ok"] >= 18
-    assert host.group.term == term
+    assert host.runtime.group.term == term
     burst = counted(await burst)
     after = counted(await after)
     assert burst["ok"] >= 0.9 * 200

@@ -178,7 +178,7 @@ async def test_every_kind_of_write_outlasts_an_overload(monkeypatch):
             raise refusal()
 
         with monkeypatch.context() as patch:
-            patch.setattr(host.group.submitter, "submit_nowait", refuse)
+            patch.setattr(host.runtime.group.submitter, "submit_nowait", refuse)
             writes = {name: in_background(write(host)) for name, write in WRITES.items()}
             with pytest.raises(quorate.Overloaded):  # and it does not fall back to a local write
                 await host.store("carts").put(

@@ -95,12 +95,12 @@ async def test_requests_between_hosts_keep_the_class(monkeypatch):
     async with cluster_of(2) as cluster:
         near, far = cluster.hosts.values()
         kinds = [*PLAIN, quorate.Overloaded]
-        far.group.requests.handle(
+        far.runtime.group.requests.handle(
             "test", lambda _, args, reply: reply(kinds[args[0]]("busy", retry_after=0.7))
         )
         for index, kind in enumerate(kinds):
             with pytest.raises(kind) as caught:
-                await near.group.requests.ask(far.id, "test", [index], 1)
+                await near.runtime.group.requests.ask(far.id, "test", [index], 1)
             assert (caught.type, caught.value.retry_after) == (kind, 0.7)
         for host in (near, far):
             await host.store("carts", replicas=1).put("key", 1)

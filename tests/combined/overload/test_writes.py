@@ -39,12 +39,15 @@ def beside_a_light_flow(write, factor):
 
         await heavy()
         await write(host, "light", 1)
-        term, lease = host.group.term, await host.leases.grant(ttl=2)
+        term, lease = host.runtime.group.term, await host.leases.grant(ttl=2)
         light = asyncio.create_task(offer(lambda: write(host, "light", 1), 5, 8))
         burst = await offer(heavy, factor * 20, 8)
         await offer(heavy, 12, 3)
         after = await offer(heavy, 12, 3)
-        assert host.group.term == term and host.group.machine.lease(lease.id) is not None
+        assert (
+            host.runtime.group.term == term
+            and host.runtime.group.machine.lease(lease.id) is not None
+        )
         return counted(await burst), counted(await after), await (await light)
 
     return scenario
@@ -95,7 +98,7 @@ async def test_refused_writes_are_not_applied_and_the_others_keep_their_order(ho
     keys = count()
     outcomes = await at_once(lambda: host.kv.put(f"{next(keys):03}", VALUE), 400)
     await asyncio.sleep(2)  # tidy-ok: virtual time
-    rows = sorted(host.machine.kv_range(), key=lambda row: row.mod_revision)
+    rows = sorted(host.runtime.group.machine.kv_range(), key=lambda row: row.mod_revision)
     written = [int(row.key) for row in rows]
     assert written == [key for key, (name, _) in enumerate(outcomes) if name != "Overloaded"]
     assert len(written) >= 80  # the link carries 100 within the deadline
@@ -134,7 +137,7 @@ async def test_a_flow_that_fills_the_limit_makes_room_for_others(host, cluster, 
     load = asyncio.create_task(offer(lambda: patient.put("key", VALUE, timeout=60), 500, 2))
     await asyncio.sleep(0.5)  # tidy-ok: virtual time
     light = await offer(lambda: host.kv.put("key", 1), 20, 1)
-    assert len(host.group.submitter.proposer.waiting) <= 20
+    assert len(host.runtime.group.submitter.proposer.waiting) <= 20
     light = counted(await light)
     heavy = counted(await (await load))
     assert light == {"ok": 20}
@@ -160,7 +163,7 @@ def resends():
         for machine in cluster.world.machines.values():
             machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.7
         await at_once(lambda: host.kv.put("key", VALUE), 2)
-        return host.group.submitter.proposer.counters.resent
+        return host.runtime.group.submitter.proposer.counters.resent
 
     return on_follower(scenario, bytes_per_s=None)
 
@@ -173,7 +176,7 @@ def test_large_commands_are_not_sent_again_while_they_wait_for_a_slow_disk(monke
 
 def leader_changes():
     async def scenario(host, cluster):
-        leader, term = await cluster.leader(), host.group.term
+        leader, term = await cluster.leader(), host.runtime.group.term
         agent = await leader.agents.start(Worker, "worker", hints={"host": leader.id})
         await agent.quick()
 
@@ -182,7 +185,7 @@ def leader_changes():
 
         followers = [one for one in cluster.hosts.values() if one is not leader]
         await asyncio.gather(*await asyncio.gather(*map(call_from, followers)))
-        return host.group.term - term
+        return host.runtime.group.term - term
 
     return on_follower(scenario, bytes_per_s=0.8e6)
 

@@ -54,9 +54,9 @@ def fresh(monkeypatch):
 async def ended(host, old):
     """Return which of the durations are over."""
     over = set(ENDED)
-    if host.machine.kv_get(old.id, RUNS) is None:
+    if host.runtime.group.machine.kv_get(old.id, RUNS) is None:
         over.add("run retention")
-    if not host.machine.kv_range(prefix="m", ns="quorate.topics"):
+    if not host.runtime.group.machine.kv_range(prefix="m", ns="quorate.topics"):
         over.add("topic retention")
     if await host.breaker("api").state() != "open":
         over.add("breaker")
@@ -146,12 +146,12 @@ async def test_runs_that_an_earlier_release_ended_expire_too():
         for _ in range(retention.DELETES_AT_ONCE + 5):
             await (await host.runs.start(waiter.nap("old", 0)))
         await pause(1)
-        for row in host.machine.kv_rows("", retention.ENDED):
+        for row in host.runtime.group.machine.kv_rows("", retention.ENDED):
             delete = retention.commands.delete(row.key, retention.ENDED)
-            await host.group.propose(delete, 100, 5)
+            await host.runtime.group.propose(delete, 100, 5)
         await cluster.restart_all()
         await pause(DURATION_S + LATE_S)
-        machine = cluster.hosts["a"].machine
+        machine = cluster.hosts["a"].runtime.group.machine
         assert not any(machine.kv_range(ns=ns) for ns in (RUNS, STEPS, retention.ENDED))
 
 
@@ -162,8 +162,8 @@ async def sleep_from_a_lagging_time(seconds):
         @quorate.durable
         async def nap(self):
             if not times:  # as after late reports; the next prompt one corrects it
-                host.group.time._offset_ms -= 80
-                host.group.time._highest_ms -= 80
+                host.runtime.group.time._offset_ms -= 80
+                host.runtime.group.time._highest_ms -= 80
             times.append(cluster.true_time())
             await quorate.sleep(seconds)
             times.append(cluster.true_time())
@@ -234,7 +234,7 @@ async def finish_a_job_with_a_stale_time():
         await queue.put(None)
         job = await anext(queue.take(ttl=100))
         await pause(30.4)
-        host.group.time._era = host.group.time._highest_ms = 0  # as after a restart
+        host.runtime.group.time._era = host.runtime.group.time._highest_ms = 0  # as after a restart
         await job.done()
         await pause(DURATION_S - 1)
         assert await queue.list(status="done"), "the result was dropped early"

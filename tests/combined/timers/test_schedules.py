@@ -109,7 +109,7 @@ def test_a_time_that_an_earlier_release_planned_far_ahead_is_corrected(every):
 
 async def test_a_schedule_that_cannot_start_is_reported_and_retried(monkeypatch):
     async with ticking(1, interval=2, cron=EVERY_TWO_SECONDS) as (cluster, ticks):
-        error_log = cluster.hosts["a"].group.error_log
+        error_log = cluster.hosts["a"].runtime.group.error_log
         zone = cron.ZoneInfo
         with monkeypatch.context() as patch:  # as on a host without that zone
             patch.setattr(cron, "ZoneInfo", lambda tz: zone(tz.replace("Berlin", "None")))

@@ -29,7 +29,7 @@ def test_keys_are_dropped_in_slices_and_none_is_lost(keys_max, monkeypatch):
         a = cluster.hosts["a"]
         store = a.store("s", replicas=1)
         await store.put("k0", 0)
-        replica = a.stores.replica
+        replica = a.runtime.stores.replica
         keys = [f"k{n}" for n in range(2000) if replica.partition_of("s", f"k{n}") < 16]
         await asyncio.gather(*(store.put(key, 1) for key in keys))
         b = await cluster.restart("b", peers={}, join=True)

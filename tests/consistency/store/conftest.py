@@ -59,7 +59,7 @@ def harness() -> Iterator[StoreCluster]:
 
 async def until(host: Host, condition: Callable[[], Any], timeout_s: float = 10.0) -> Any:
     """Wait until `condition()` is true on a host. It is evaluated again after each change there."""
-    plane = host.stores.request_handler.plane
+    plane = host.runtime.stores.request_handler.plane
     end = plane.clock.monotonic() + timeout_s
     while not (found := condition()):
         now = plane.clock.monotonic()
@@ -72,7 +72,7 @@ async def everywhere(hosts: Iterable[Host], store: str, key: str, value: Any) ->
     """Wait until a local read shows this on every host."""
     wanted = None if value is None else codec.encode_value(value)
     for host in hosts:
-        parts = host.stores.request_handler.store(store)._parts  # pyright: ignore[reportPrivateUsage]
+        parts = host.runtime.stores.request_handler.store(store)._parts  # pyright: ignore[reportPrivateUsage]
         await until(host, partial(shows, parts.core, key, wanted))
 
 
@@ -84,11 +84,11 @@ def cut(host: Host, others: Iterable[Host]) -> None:
     """Partition in both directions, by redirecting the hosts to addresses where nothing listens."""
     nowhere = free_addresses(1)[0]
     for other in others:
-        host.mesh.set_override(other.id, nowhere)
-        other.mesh.set_override(host.id, nowhere)
+        host.runtime.mesh.set_override(other.id, nowhere)
+        other.runtime.mesh.set_override(host.id, nowhere)
 
 
 def heal(host: Host, others: Iterable[Host]) -> None:
     for other in others:
-        host.mesh.set_override(other.id, None)
-        other.mesh.set_override(host.id, None)
+        host.runtime.mesh.set_override(other.id, None)
+        other.runtime.mesh.set_override(host.id, None)

@@ -7,7 +7,7 @@ from tests.consistency.store.conftest import until
 
 
 def owners(host: Host, store: str, key: str) -> tuple[str, ...]:
-    return host.stores.replica.owners(store, key)
+    return host.runtime.stores.replica.owners(store, key)
 
 
 async def settled(hosts: list[Host], count: int) -> None:
@@ -17,7 +17,7 @@ async def settled(hosts: list[Host], count: int) -> None:
 
 
 def ring_is(host: Host, count: int) -> bool:
-    ring = host.stores.replica.ring
+    ring = host.runtime.stores.replica.ring
     return ring is not None and len(ring.hosts) == count and ring.before is None
 
 

@@ -39,8 +39,8 @@ async def test_an_eventual_update_is_durable_here_and_comes_everywhere(
     receipt = await store.put("ann", {"qty": 2}, timeout=5)
     assert (receipt.asked, receipt.achieved, receipt.durable) == ("eventual", "eventual", True)
     assert (receipt.term, receipt.index, receipt.replicas) == (None, None, ("a",))
-    assert receipt.dot == (a.stores.replica.actor, receipt.version.seq)
-    assert receipt.epoch == a.stores.request_handler.plane.epoch >= 1
+    assert receipt.dot == (a.runtime.stores.replica.actor, receipt.version.seq)
+    assert receipt.epoch == a.runtime.stores.request_handler.plane.epoch >= 1
     assert await store.get("ann") == {"qty": 2}
     await everywhere((b, c), name, "ann", {"qty": 2})
     assert await b.store(name).get("ann") == {"qty": 2}
@@ -248,7 +248,7 @@ async def test_a_store_definition_is_decided_once(harness: StoreCluster) -> None
     a, b, c = harness.hosts
     name = harness.name()
     await a.store(name, replicas=2, resolver="siblings").put("k", 1, wait_for=2)
-    await until(b, lambda: b.stores.request_handler.plane.catalog.peek(name))
+    await until(b, lambda: b.runtime.stores.request_handler.plane.catalog.peek(name))
     with pytest.raises(ConfigError, match="replicas=2, but this call passes replicas=3"):
         b.store(name, replicas=3, resolver="siblings")
     with pytest.raises(ConfigError, match="resolver='siblings'"):

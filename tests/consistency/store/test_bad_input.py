@@ -99,7 +99,7 @@ async def test_stores_that_mean_nothing(harness: StoreCluster) -> None:
     for options in ({"resolver": "newest"}, {"resolver": "merge"}):
         with pytest.raises(ConfigError):
             loose("s", **options)
-    assert a.stores.request_handler.plane.catalog.peek("s") is None
+    assert a.runtime.stores.request_handler.plane.catalog.peek("s") is None
 
 
 async def test_keys_and_values_over_their_limits(harness: StoreCluster) -> None:
@@ -108,7 +108,7 @@ async def test_keys_and_values_over_their_limits(harness: StoreCluster) -> None:
     loose: Any = store
     await store.put("k" * 448, 1)
     await store.put("é" * 224, 1, consistency="strong")
-    head = a.stores.replica.head
+    head = a.runtime.stores.replica.head
     for key, text in (
         ("", "must be a non-empty string"),
         (7, "must be a non-empty string"),
@@ -146,7 +146,7 @@ async def test_keys_and_values_over_their_limits(harness: StoreCluster) -> None:
     for level in ("eventual", "strong"):
         with pytest.raises(LimitExceeded, match="bytes"):
             await loose.put("v", bytes((1 << 20) + 1), consistency=level)
-    assert a.stores.replica.head == head, "no sequence number was used"
+    assert a.runtime.stores.replica.head == head, "no sequence number was used"
     assert await store.get("v") is None
 
     async def later(value: Any) -> Any:
@@ -183,7 +183,7 @@ async def test_too_much_in_memory_is_refused_not_kept() -> None:
             for n in range(400):
                 store_now(store, n, value)
         assert raised.value.outcome == "not_applied"
-        await until(a, lambda: not a.stores.replica.writer.unsynced_bytes)
+        await until(a, lambda: not a.runtime.stores.replica.writer.unsynced_bytes)
         await store.put("k", 1, durable=True)
         for n in range(200):
             await store.delete(f"big{n}")
@@ -198,8 +198,8 @@ async def test_a_hostile_peer_changes_nothing() -> None:
         name = "s"
         store = a.store(name)
         await store.put("k", "kept", wait_for=3)
-        head = a.stores.replica.head
-        ask = b.group.requests.ask
+        head = a.runtime.stores.replica.head
+        ask = b.runtime.group.requests.ask
         for method, args in (
             ("store.read", []),
             ("store.read", [name, "k"]),
@@ -221,7 +221,7 @@ async def test_a_hostile_peer_changes_nothing() -> None:
                 assert answer[0] is False, (method, args)
             except UsageError:
                 pass
-        assert a.stores.replica.head == head
+        assert a.runtime.stores.replica.head == head
         for message in (
             {"type": "st"},
             {"type": "st", "k": "push", "b": [b"\xff"]},
@@ -229,10 +229,10 @@ async def test_a_hostile_peer_changes_nothing() -> None:
             {"type": "st", "k": "ae", "s": -1},
             {"type": "st", "k": "rescanned", "epoch": "x"},
         ):
-            was = a.mesh.statistics()
-            assert b.mesh.send("a", message)
-            await until(b, lambda was=was: a.mesh.statistics() != was)
-            await until(b, lambda: b.mesh.is_up("a"))
+            was = a.runtime.mesh.statistics()
+            assert b.runtime.mesh.send("a", message)
+            await until(b, lambda was=was: a.runtime.mesh.statistics() != was)
+            await until(b, lambda: b.runtime.mesh.is_up("a"))
         assert await store.get("k") == "kept"
         cut(b, (a,))
         heal(b, (a,))

@@ -17,7 +17,7 @@ BOUNDS = (bounded(ms=1), bounded(versions=0))
 async def test_reads_answer_from_the_moment_a_host_dies(size, leader_dies):
     async with running(size) as (cluster, stores):
         hosts = cluster.hosts.values()
-        dead = next(host.id for host in hosts if host.group.leads == leader_dies)
+        dead = next(host.id for host in hosts if host.runtime.group.leads == leader_dies)
         reader, writer = [name for name in stores if name != dead][:2]
         key = key_owned(cluster, by=dead, not_by=reader * (size > 3))
         await stores[dead].put(key, "before", wait_for=3)

@@ -18,12 +18,12 @@ pytestmark = pytest.mark.runner(fixture="harness")
 async def shown(harness: StoreCluster, name: str, handle: Handle, value: Any) -> None:
     """Every host comes to show this value."""
     for host in harness.hosts:
-        parts = host.stores.request_handler.store(name)
+        parts = host.runtime.stores.request_handler.store(name)
         twin = type(handle)(parts, handle.key)
         seen = await twin.value()
         while seen != value:
-            await host.stores.request_handler.plane.notification.wait(
-                host.group.clock.monotonic() + 0.05
+            await host.runtime.stores.request_handler.plane.notification.wait(
+                host.runtime.group.clock.monotonic() + 0.05
             )
             seen = await twin.value()
 
@@ -70,7 +70,7 @@ async def test_sets_and_registers_merge_concurrent_updates(harness: StoreCluster
     third = harness.hosts[2]
 
     def has_both() -> bool:
-        state = third.stores.replica.read(name, "who")
+        state = third.runtime.stores.replica.read(name, "who")
         return isinstance(state, CrdtState) and len(state.crdt.value()) == 2
 
     await until(third, has_both)
@@ -129,7 +129,7 @@ async def test_a_sequence_edited_on_three_hosts(harness: StoreCluster) -> None:
     await asyncio.gather(a.sequence("text").insert(1, *"XY"), b.sequence("text").insert(1, *"12"))
     value = ""
     while len(value) < 7:
-        await harness.hosts[2].stores.request_handler.plane.notification.wait(
+        await harness.hosts[2].runtime.stores.request_handler.plane.notification.wait(
             harness.loop.time() + 0.05
         )
         value = "".join(await c.sequence("text").value())

@@ -22,8 +22,8 @@ from tests.scenarios import FAST
 
 async def cut_and_noticed(host: Host, others: list[Host]) -> None:
     cut(host, others)
-    await until(host, host.stores.cut_off)
-    assert host.stores.cut_off()
+    await until(host, host.runtime.stores.cut_off)
+    assert host.runtime.stores.cut_off()
 
 
 async def test_each_level_in_a_minority_and_after_the_heal() -> None:
@@ -96,16 +96,16 @@ async def test_a_severed_bound_is_refused_though_links_are_up() -> None:
         a, b, _ = cluster.hosts.values()
         await a.store("s").put("k", "old", wait_for=3)
         assert await b.store("s").get("k", level=bounded(ms=1000), timeout=5) == "old"
-        b.stores.on_message = lambda peer, message: None  # type: ignore[method-assign]
+        b.runtime.stores.on_message = lambda peer, message: None  # type: ignore[method-assign]
         await a.store("s").put("k", "new")
         alone = b.store("s", replicas=3)
         for peer in ("a", "c"):
-            cluster.hosts[peer].group.requests.handle("store.read", _refuse)
+            cluster.hosts[peer].runtime.group.requests.handle("store.read", _refuse)
         for level in (bounded(versions=0), bounded(ms=100)):
             with pytest.raises(StaleReplica):
                 await alone.get("k", level=level, timeout=0.3)
-        assert b.mesh.is_up("a")
-        assert b.mesh.is_up("c")
+        assert b.runtime.mesh.is_up("a")
+        assert b.runtime.mesh.is_up("c")
         assert await alone.get("k") == "old"
 
 

@@ -22,8 +22,8 @@ from tests.scenarios import FAST
 
 async def pass_time(host: Host, seconds: float) -> None:
     """Let virtual time pass, so that the host's periodic work has its turn."""
-    end = host.group.clock.monotonic() + seconds
-    await until(host, lambda: host.group.clock.monotonic() >= end)
+    end = host.runtime.group.clock.monotonic() + seconds
+    await until(host, lambda: host.runtime.group.clock.monotonic() >= end)
 
 
 def counted(owner: type, name: str):
@@ -37,7 +37,7 @@ async def test_both_paths_give_the_same_receipts(hosts: int) -> None:
         store = a.store("s")
         await store.put("warm", 1)
         await pass_time(a, 5)
-        keys = (key for key in map(str, range(100)) if a.stores.replica.owns("s", key))
+        keys = (key for key in map(str, range(100)) if a.runtime.stores.replica.owns("s", key))
         key, counter = next(keys), store.pn_counter(next(keys))
         calls = [
             *((lambda **how: store.put(key, 1, **how), one) for one in ("strong", "eventual")),
@@ -91,15 +91,15 @@ async def test_strong_writes_are_applied_together_and_cause_no_scans() -> None:
 async def test_a_snapshot_may_bring_the_first_strong_record_and_a_new_store() -> None:
     async with VirtualCluster.local(1, **FAST) as cluster:
         a = cluster.hosts["a"]
-        store, plane = a.store("s"), a.stores.request_handler.plane
+        store, plane = a.store("s"), a.runtime.stores.request_handler.plane
         await store.put("k", "eventual")
         await pass_time(a, 1)
-        with patch.object(a.stores, "on_applied"):
+        with patch.object(a.runtime.stores, "on_applied"):
             await plane.strong.put("s", "k", b"\x01", timeout_s=5)
             definition = {"resolver": "lww", "replicas": 1}
-            await KV(a.stores._host.group, "quorate").put("store/new", definition)
+            await KV(a.runtime.stores._host.runtime.group, "quorate").put("store/new", definition)
         with patch.object(Machine, "entry_events", []):
-            a.stores.on_applied(is_snapshot=True)
+            a.runtime.stores.on_applied(is_snapshot=True)
         await pass_time(a, 1)
         assert await store.get("k") == 1 and "new" in plane.catalog.agreed
 
@@ -111,14 +111,14 @@ async def test_a_missing_strong_record_is_looked_up_once(monkeypatch, missed, ke
 
     async with VirtualCluster.local(1, **FAST) as cluster:
         a = cluster.hosts["a"]
-        store, strong = a.store("s"), a.stores.request_handler.plane.strong
+        store, strong = a.store("s"), a.runtime.stores.request_handler.plane.strong
         await store.put("other", 1, consistency="strong")
         with counted(StrongPlane, "peek") as looks:
             for key in "jjjkkk":
                 await store.put(key, 1)
                 await store.put("other", 1, consistency="strong")
         assert looks.call_count == 2 and len(strong._absent["s"]) == min(2, keys_max)
-        with patch.object(a.stores, "on_applied") if missed else nullcontext():
+        with patch.object(a.runtime.stores, "on_applied") if missed else nullcontext():
             receipt = await store.put("k", 2, consistency="strong")
             await a.kv.put("later", 1)
         assert strong.stamp_of("s", "k") == receipt.version.stamp

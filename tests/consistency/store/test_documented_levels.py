@@ -65,7 +65,7 @@ def read(host: Host, level: Any, policy: Any) -> Awaitable[Entry]:
     if level == "session":
         return store.get_entry("k", session=host.session(), timeout=QUICK_S)
     wanted: Any = bounded(versions=0) if level == "bounded" else level
-    hopeless = level == "bounded" and host.stores.cut_off()
+    hopeless = level == "bounded" and host.runtime.stores.cut_off()
     return store.get_entry("k", level=wanted, timeout=0.3 if hopeless else QUICK_S)
 
 
@@ -80,7 +80,7 @@ async def table(lone: Host, rest: list[Host]) -> str:
         shown = "bounded(ms=, versions=)" if level == "bounded" else level
         reads.append([f"`{shown}`", text, await outcome(read(lone, level, "continue"))])
     cut(lone, rest)
-    await until(lone, lone.stores.cut_off)
+    await until(lone, lone.runtime.stores.cut_off)
     for row, level in zip(updates[1:], ACKNOWLEDGED, strict=True):
         row += [await outcome(update(lone, level, policy)) for policy in POLICIES]
     for row, level in zip(reads[1:], PROMISES, strict=True):

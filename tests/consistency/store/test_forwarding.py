@@ -81,12 +81,12 @@ async def test_a_host_forwards_calls_to_the_owner_of_a_key() -> None:
 
 def asked(host: Host) -> object:
     """The number of requests that it received from other hosts."""
-    return host.stores.request_handler.forward.statistics()["answered_total"]
+    return host.runtime.stores.request_handler.forward.statistics()["answered_total"]
 
 
 def forget_ring(host: Host) -> None:
     """As a host that has just started and has not heard who owns what."""
-    plane = host.stores.request_handler.plane
+    plane = host.runtime.stores.request_handler.plane
     plane.placement = None
     plane.ready = plane.replica.merger.whole = lambda partition, replicas: False
     for listener in plane.on_placement:
@@ -103,8 +103,8 @@ async def test_an_owner_that_does_not_know_the_ring_yet_answers_once_it_does() -
         await asyncio.gather(*(store.keys() for store in stores.values()))
         await settled(hosts, 5)
         key = key_not_of(a, "s")
-        late = a.stores.request_handler.plane.nearest(owners(a, "s", key))[0]
-        plane = cluster.hosts[late].stores.request_handler.plane
+        late = a.runtime.stores.request_handler.plane.nearest(owners(a, "s", key))[0]
+        plane = cluster.hosts[late].runtime.stores.request_handler.plane
         ring, whole = plane.placement, plane.replica.merger.whole
         assert ring is not None
         before = asked(cluster.hosts[late])
@@ -130,7 +130,7 @@ async def test_a_value_that_is_fetched_waits_for_the_own_disk_no_longer_than_the
         await settled(hosts, 5)
         key = key_not_of(a, "s")
         await store.put(key, 1, wait_for=3)
-        replica = a.stores.request_handler.plane.replica
+        replica = a.runtime.stores.request_handler.plane.replica
         absorb = replica.absorb
         replica.absorb = lambda entries, done: None  # type: ignore[method-assign]
         with pytest.raises(NotCommitted, match=r"host's disk \(the deadline passed"):
@@ -158,11 +158,11 @@ async def test_an_update_in_a_session_comes_after_all_of_it_also_by_an_owner_tha
         await store.put(key, 1, wait_for=3)
         late, *others = [cluster.hosts[name] for name in owners(a, "s", key)]
         cut(late, [host for host in hosts if host not in (a, late)])
-        await until(late, lambda: not any(late.mesh.is_up(host.id) for host in others))
+        await until(late, lambda: not any(late.runtime.mesh.is_up(host.id) for host in others))
         async with a.session() as session:
             ahead = others[0].store("s", resolver="siblings")
             await ahead.update(key, lambda v: v + 1, session=session)
-            a.stores.request_handler.plane.nearest = lambda names, first="": sorted(  # type: ignore[method-assign]
+            a.runtime.stores.request_handler.plane.nearest = lambda names, first="": sorted(  # type: ignore[method-assign]
                 set(names), key=lambda name: name != late.id
             )
             await store.update(key, lambda v: v + 1, session=session, timeout=2)
@@ -181,7 +181,7 @@ async def test_no_owner_in_reach_and_the_update_is_kept_for_them() -> None:
         await stores["b"].put(key, "before", wait_for=3)
         away = [cluster.hosts[name] for name in owners(a, "s", key)]
         cut(a, away)
-        await until(a, lambda: not any(a.mesh.is_up(host.id) for host in away))
+        await until(a, lambda: not any(a.runtime.mesh.is_up(host.id) for host in away))
         with pytest.raises(StaleReplica, match="none of its owners"):
             await stores["a"].get(key)
         with pytest.raises(NotCommitted, match="from any of its owners"):
@@ -190,14 +190,14 @@ async def test_no_owner_in_reach_and_the_update_is_kept_for_them() -> None:
         assert receipt.replicas == ("a",)
         assert await stores["a"].get(key) == "hinted"
         for host in away:
-            a.mesh.set_override(host.id, None)
-            host.mesh.set_override("a", None)
+            a.runtime.mesh.set_override(host.id, None)
+            host.runtime.mesh.set_override("a", None)
         for host in away:
             await until(host, lambda h=host: value_at(h, key) == b"fhinted")
 
 
 def value_at(host: Host, key: str) -> bytes | None:
-    parts = host.stores.request_handler.store("s")._parts  # pyright: ignore[reportPrivateUsage]
+    parts = host.runtime.stores.request_handler.store("s")._parts  # pyright: ignore[reportPrivateUsage]
     return parts.core.view(key).value
 
 
@@ -245,7 +245,7 @@ async def test_a_host_that_leaves_hands_over_first_and_one_that_comes_takes_over
         assert acknowledged
         for n in range(60):
             for name in owners(joining, "s", str(n)):
-                state = cluster.hosts[name].stores.replica.read("s", str(n))
+                state = cluster.hosts[name].runtime.stores.replica.read("s", str(n))
                 assert state is not None, f"{name} owns {n} and does not have it"
 
 
@@ -264,7 +264,9 @@ async def test_a_host_leaves_while_all_write() -> None:
         hosts = list(cluster.hosts.values())
         await settled(hosts, 3)
         busy = [asyncio.create_task(write_and_write(host)) for host in hosts]
-        await until(hosts[1], lambda: hosts[1].stores.replica.read("s", "hot 49") is not None)
+        await until(
+            hosts[1], lambda: hosts[1].runtime.stores.replica.read("s", "hot 49") is not None
+        )
         await hosts[1].leave(timeout=10)
         for task in busy:
             task.cancel()

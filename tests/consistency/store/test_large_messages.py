@@ -39,6 +39,6 @@ async def test_a_non_owner_inserts_and_reads_a_long_text() -> None:
         async with a.session(receipt.token) as session:
             assert await text.value(session=session, timeout=10) == ITEMS
         with pytest.raises(NotCommitted, match="has expired"):
-            await a.stores.request_handler.plane.group.requests.ask(
+            await a.runtime.stores.request_handler.plane.group.requests.ask(
                 "b", large_messages.REST, [99, 0], 5
             )

@@ -21,14 +21,14 @@ async def test_a_cluster_without_stores_opens_none() -> None:
         a, b, c = cluster.hosts.values()
         await a.kv.put("k", 1)
         for host in (a, b, c):
-            assert not host.stores.is_open
+            assert not host.runtime.stores.is_open
             assert not host.runtime.folder.has_stores
             assert host.statistics()["stores"] == {}
         await a.store("s").put("k", 1, wait_for=3)
         for host in (b, c):
-            assert host.stores.is_open, "it owns keys though its program names no store"
+            assert host.runtime.stores.is_open, "it owns keys though its program names no store"
             agreed = (
-                host.stores.request_handler.plane.catalog.agreed
+                host.runtime.stores.request_handler.plane.catalog.agreed
             )  # comes through the log, by itself
             await until(host, partial(agreed.get, "s"))
             assert agreed["s"].resolver == "lww"
@@ -105,14 +105,17 @@ async def test_definitions_and_rings_travel_to_hosts_that_were_away() -> None:
         await cluster.stop_host(c)
         receipt = await a.store("s", replicas=2).put("k", 1, timeout=10)
         again = await cluster.restart("c")
-        await until(again, lambda: "s" in again.stores.request_handler.plane.catalog.agreed)
-        await until(again, lambda: again.stores.request_handler.plane.epoch)
+        await until(again, lambda: "s" in again.runtime.stores.request_handler.plane.catalog.agreed)
+        await until(again, lambda: again.runtime.stores.request_handler.plane.epoch)
         assert again.store("s")._parts.core.definition.replicas == 2  # pyright: ignore[reportPrivateUsage]
         session = again.session(receipt.token)
         assert await again.store("s").get("k", session=session, timeout=10) == 1
         with pytest.raises(UsageError):
             again.store("s", replicas=3)
-        assert b.stores.request_handler.plane.epoch == a.stores.request_handler.plane.epoch
+        assert (
+            b.runtime.stores.request_handler.plane.epoch
+            == a.runtime.stores.request_handler.plane.epoch
+        )
 
 
 async def test_a_stale_read_is_refused_by_a_host_that_was_filled_by_nobody() -> None:
@@ -128,7 +131,7 @@ async def test_a_stale_read_is_refused_by_a_host_that_was_filled_by_nobody() -> 
         alone = cluster.hosts["a"] = cluster.make("a")
         await alone.start()
         session = alone.session(receipt.token)
-        started = alone.group.clock.monotonic()
+        started = alone.runtime.group.clock.monotonic()
         with pytest.raises((StaleReplica, NoQuorum, NoLeader, Timeout)):
             await alone.store("s").get("k", session=session, timeout=0.5)
-        assert alone.group.clock.monotonic() - started < 1.0
+        assert alone.runtime.group.clock.monotonic() - started < 1.0

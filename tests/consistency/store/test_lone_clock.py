@@ -18,7 +18,7 @@ async def update_after_correction(inject_bug):
         with pytest.raises(ClockAhead):
             await store.put("key", 2)
         if inject_bug:
-            host.stores.replica.hlc.walls_agree = lambda: False
+            host.runtime.stores.replica.hlc.walls_agree = lambda: False
         set_clocks(cluster, 600)
         await store.put("key", 3)
         return await store.get("key")

@@ -179,7 +179,7 @@ async def test_agent_state_has_the_same_option_and_report():
             await tally.set(start_from)
             assert await tally.add(start_from, start_from) == result
             assert await tally.add(start_from, "strong") == result + 1
-        found = await feed(host.stores.request_handler.store("quorate.agents"))
+        found = await feed(host.runtime.stores.request_handler.store("quorate.agents"))
         assert [(one.winner, one.losers) for one in found] == [(1, [10])]
 
 

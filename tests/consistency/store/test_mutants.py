@@ -39,7 +39,7 @@ async def test_an_acknowledgement_before_the_disk(harness: StoreCluster) -> None
 
     async def always_durable() -> bool:
         receipt = await store.put("k", 1)
-        return receipt.version.seq <= a.stores.replica.durable
+        return receipt.version.seq <= a.runtime.stores.replica.durable
 
     assert all([await always_durable() for _ in range(20)])
 
@@ -59,10 +59,12 @@ async def test_a_floor_that_is_forgotten_hides_the_later_write(harness: StoreClu
     name = harness.name()
     one, other = a.store(name), b.store(name)
     await one.put("warm", 1, wait_for=3)
-    strong = a.stores.request_handler.plane.strong
+    strong = a.runtime.stores.request_handler.plane.strong
 
     async def later_wins(key: str) -> bool:
-        ahead = b.stores.replica.hlc.now() + (300 << 16)  # a's clock is ahead, within bounds
+        ahead = b.runtime.stores.replica.hlc.now() + (
+            300 << 16
+        )  # a's clock is ahead, within bounds
         await strong.put(name, key, b"\x01", floor=ahead, timeout_s=5)
         await other.get(key, level="linearizable")
         await other.put(key, 2)
@@ -83,11 +85,15 @@ async def test_an_unknown_update_that_is_sent_again_counts_twice() -> None:
         store = a.store("s")
         await store.put("warm", 1)
         for host in hosts:
-            await until(host, lambda h=host: len((h.stores.replica.ring or ((),) * 3)[1]) == 5)
+            await until(
+                host, lambda h=host: len((h.runtime.stores.replica.ring or ((),) * 3)[1]) == 5
+            )
         keys = (str(n) for n in range(1000))
-        key = next(k for k in keys if "a" not in a.stores.replica.owners("s", k))
-        first = a.stores.request_handler.plane.nearest(a.stores.replica.owners("s", key))[0]
-        requests = cluster.hosts[first].group.requests
+        key = next(k for k in keys if "a" not in a.runtime.stores.replica.owners("s", k))
+        first = a.runtime.stores.request_handler.plane.nearest(
+            a.runtime.stores.replica.owners("s", key)
+        )[0]
+        requests = cluster.hosts[first].runtime.group.requests
         respond = requests.respond
 
         def lose(peer: str, id_: int, answer: object) -> None:
@@ -100,12 +106,12 @@ async def test_an_unknown_update_that_is_sent_again_counts_twice() -> None:
         )
         assert getattr(answers[0], "outcome", None) == "unknown", answers
         del requests.respond
-        owner = cluster.hosts[a.stores.replica.owners("s", key)[1]]
+        owner = cluster.hosts[a.runtime.stores.replica.owners("s", key)[1]]
         counter = owner.store("s").pn_counter(key)
         seen = await counter.value()
         while seen == 0:
-            await owner.stores.request_handler.plane.notification.wait(
-                owner.group.clock.monotonic() + 0.05
+            await owner.runtime.stores.request_handler.plane.notification.wait(
+                owner.runtime.group.clock.monotonic() + 0.05
             )
             seen = await counter.value()
         assert seen == 1
@@ -121,9 +127,9 @@ async def test_a_read_at_a_host_that_owns_nothing_of_the_key() -> None:
         store = a.store("s")
         await store.put("warm", 1)
         for host in hosts:
-            await until(host, lambda h=host: h.stores.request_handler.plane.epoch)
+            await until(host, lambda h=host: h.runtime.stores.request_handler.plane.epoch)
         keys = (str(n) for n in range(1000))
-        key = next(k for k in keys if "a" not in a.stores.replica.owners("s", k))
+        key = next(k for k in keys if "a" not in a.runtime.stores.replica.owners("s", k))
         await store.put(key, 1, wait_for=3)
         assert await store.get(key) == 1
         with injected(Keyspace, "is_home", lambda self, key: True):
@@ -138,7 +144,7 @@ async def test_a_bound_that_goes_by_links_is_found(harness: StoreCluster) -> Non
     store, other = a.store(name), b.store(name)
     await store.put("k", "old", wait_for=3)
     await other.get("k")
-    b.stores.on_message = lambda peer, message: None  # type: ignore[method-assign]
+    b.runtime.stores.on_message = lambda peer, message: None  # type: ignore[method-assign]
     try:
         await store.put("k", "new", wait_for=2)
 
@@ -156,5 +162,5 @@ async def test_a_bound_that_goes_by_links_is_found(harness: StoreCluster) -> Non
             with injected(Reads, "_fresh", linked):
                 assert await other.get("k", level=level, timeout=0.3) == "old"
     finally:
-        del b.stores.on_message
+        del b.runtime.stores.on_message
     assert c.state == "running"

@@ -48,7 +48,7 @@ async def test_every_store_that_quorate_makes_is_refused_on_a_host_and_over_http
     async with served() as host, AdminClient(host.admin_address, None, 60) as client:
         await host.store("s").put("k", 1, request_id="r")
         await host.topic("news").publish("subject", 1)
-        internal = {*host.stores.replica.stores(), "quorate.agents"} - {"s"}
+        internal = {*host.runtime.stores.replica.stores(), "quorate.agents"} - {"s"}
         assert len(internal) >= 3
         for name in internal:
             with pytest.raises(UsageError, match="quorate's own"):

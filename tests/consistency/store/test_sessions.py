@@ -115,7 +115,7 @@ async def test_a_lagging_host_waits_forwards_or_refuses_and_never_goes_back() ->
         entry = await stores["c"].get_entry("k", session=session)
         assert (entry.value, entry.host in "ab") == ("new", True), "asked an owner that has it"
         cut(c, (a, b))
-        await until(c, lambda: not c.mesh.is_up("a") and not c.mesh.is_up("b"))
+        await until(c, lambda: not c.runtime.mesh.is_up("a") and not c.runtime.mesh.is_up("b"))
         with pytest.raises(StaleReplica, match="nothing older was served"):
             await stores["c"].get("k", session=session, timeout=0.3)
         with pytest.raises(StaleReplica, match="nothing was written"):
@@ -136,10 +136,10 @@ async def test_a_read_from_another_host_becomes_part_of_the_session() -> None:
         store = a.store("s")
         await store.put("warm", 1)
         for host in hosts:
-            await until(host, lambda h=host: h.stores.request_handler.plane.epoch)
+            await until(host, lambda h=host: h.runtime.stores.request_handler.plane.epoch)
         keys = (str(n) for n in range(1000))
-        key = next(k for k in keys if "a" not in a.stores.replica.owners("s", k))
-        owner = cluster.hosts[a.stores.replica.owners("s", key)[0]]
+        key = next(k for k in keys if "a" not in a.runtime.stores.replica.owners("s", k))
+        owner = cluster.hosts[a.runtime.stores.replica.owners("s", key)[0]]
         receipt = await owner.store("s").put(key, 1, consistency="strong")
         async with a.session() as s:
             entry = await store.get_entry(key, session=s, level="local")
@@ -152,11 +152,11 @@ async def test_a_read_from_another_host_becomes_part_of_the_session() -> None:
 
 def drop_pushes(host: Any) -> None:
     """The host's stores hear nothing any more."""
-    host.stores.on_message = lambda peer, message: None
+    host.runtime.stores.on_message = lambda peer, message: None
 
 
 def undrop_pushes(host: Any) -> None:
-    del host.stores.on_message
+    del host.runtime.stores.on_message
 
 
 async def test_a_set_shows_no_element_without_what_its_writer_had_seen() -> None:
@@ -168,9 +168,9 @@ async def test_a_set_shows_no_element_without_what_its_writer_had_seen() -> None
         a, b, c = cluster.hosts.values()
         for host in (a, b, c):
             await host.store("s").g_set("t").value()
-        hear = b.stores.on_message
+        hear = b.runtime.stores.on_message
         late: list[Any] = []
-        b.stores.on_message = lambda peer, message: (
+        b.runtime.stores.on_message = lambda peer, message: (
             late.append((peer, message)) if peer == "c" else hear(peer, message)
         )
         async with c.session() as s:
@@ -178,13 +178,13 @@ async def test_a_set_shows_no_element_without_what_its_writer_had_seen() -> None
             token = s.token
         async with a.session(token) as s:
             await a.store("s").g_set("t").add("second", session=s, wait_for=2)
-        await until(b, lambda: b.stores.replica.read("s", "t"))
+        await until(b, lambda: b.runtime.stores.replica.read("s", "t"))
         assert "second" in await b.store("s").g_set("t").value(), "a local read may lack the first"
         async with b.session() as other:
             found = await b.store("s").g_set("t").value(session=other, timeout=5)
             assert sorted(found) == ["first", "second"]
         cut(b, (a, c))
-        await until(b, lambda: not b.mesh.is_up("a") and not b.mesh.is_up("c"))
+        await until(b, lambda: not b.runtime.mesh.is_up("a") and not b.runtime.mesh.is_up("c"))
         async with b.session() as other:
             with pytest.raises(StaleReplica):
                 await b.store("s").g_set("t").value(session=other, timeout=0.3)
@@ -214,7 +214,7 @@ async def test_a_covered_session_is_checked_again_after_it_sees_more(
             assert await stores["c"].get("k", session=s, level="session") == "old"
             drop_pushes(c)
             cut(c, (a, b))
-            await until(c, lambda: not c.mesh.is_up("a") and not c.mesh.is_up("b"))
+            await until(c, lambda: not c.runtime.mesh.is_up("a") and not c.runtime.mesh.is_up("b"))
             await stores["a"].put("k", "new", session=s)
             reads = stores["c"]._parts.reads  # pyright: ignore[reportPrivateUsage]
             shown = reads.at_once("k", {"session": s})
@@ -240,7 +240,7 @@ async def test_a_session_outlives_its_host() -> None:
         again = await cluster.restart("a")
         assert await again.store("s").get("k", session=again.session(token), timeout=10) == 3
         receipt = await again.store("s").put("k", 4)
-        assert receipt.version.actor == a.stores.replica.actor, "the same data folder"
+        assert receipt.version.actor == a.runtime.stores.replica.actor, "the same data folder"
 
 
 @pytest.mark.runner(fixture="harness")
@@ -256,7 +256,7 @@ async def test_readers_see_the_causal_dependencies_of_a_write(harness: StoreClus
     async with c.session() as reader:
         assert await c.store(name).get("answer", session=reader) == "!"
         seen = dict(reader.vector)
-    assert set(seen) >= {a.stores.replica.actor, b.stores.replica.actor}
+    assert set(seen) >= {a.runtime.stores.replica.actor, b.runtime.stores.replica.actor}
 
 
 async def test_a_session_without_its_past_would_be_found() -> None:

@@ -9,7 +9,7 @@ from tests.consistency.store.conftest import StoreCluster, until
 
 
 def collected(host: Host, store: str, key: str) -> bool:
-    return host.stores.replica.read(store, key) is None
+    return host.runtime.stores.replica.read(store, key) is None
 
 
 @pytest.mark.runner(fixture="harness")
@@ -23,7 +23,7 @@ async def test_a_deleted_value_does_not_come_back_when_the_tombstone_is_old(
     for key in ("hides", "never strong"):
         await stores[0].delete(key)
     for host in hosts:  # the other tombstone is as old, and is collected
-        await until(host, lambda h=host: h.stores.replica.read(name, "hides") is not None)
+        await until(host, lambda h=host: h.runtime.stores.replica.read(name, "hides") is not None)
         await until(host, lambda h=host: collected(h, name, "never strong"), 20.0)
     for store in stores:
         assert await store.get("hides") is None

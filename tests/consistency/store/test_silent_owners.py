@@ -31,7 +31,9 @@ class Scene:
         await self.store.put("warm", 1)
         await settled(list(self.cluster.hosts.values()), 5)
         self.key = key_not_of(self.a, "s")
-        self.owners = self.a.stores.request_handler.plane.nearest(owners(self.a, "s", self.key))
+        self.owners = self.a.runtime.stores.request_handler.plane.nearest(
+            owners(self.a, "s", self.key)
+        )
 
     def block(self, peers: list[str], *, requests_arrive: bool = False) -> None:
         network = self.cluster.world.network
@@ -195,7 +197,7 @@ async def test_a_write_is_stored_here_when_all_owners_are_silent(
 @pytest.mark.runner(run=play, resolver="siblings")
 async def test_calls_that_need_an_owner_outlast_a_stall_of_all_of_them(s: Scene, /) -> None:
     await s.store.put(s.key, 1, wait_for=3)
-    s.block(list(s.a.mesh.peers))  # the fifth host too, which would relay the requests
+    s.block(list(s.a.runtime.mesh.peers))  # the fifth host too, which would relay the requests
     await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
     read = asyncio.create_task(s.store.get(s.key))
     with pytest.raises(NotCommitted, match="nothing was written"):
@@ -216,7 +218,7 @@ async def test_a_read_ends_when_the_links_to_all_owners_are_found_down(s: Scene,
 
 async def test_owners_that_are_slow_or_do_not_know_pings_are_still_used(s: Scene, /) -> None:
     for peer in s.owners:
-        del s.cluster.hosts[peer].group.requests._handlers[PING]  # pyright: ignore[reportPrivateUsage]
+        del s.cluster.hosts[peer].runtime.group.requests._handlers[PING]  # pyright: ignore[reportPrivateUsage]
         s.cluster.world.network.links[peer, "a"].fault.slow_s = 0.6
     await asyncio.sleep(RECENT_S + 0.01)  # tidy-ok: virtual time
     assert (await s.store.put(s.key, 1, wait_for=3)).replicas[0] in s.owners

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.runner(fixture="harness")
 
 
 def plane_of(harness: StoreCluster) -> tuple[StrongPlane, str]:
-    return harness.hosts[0].stores.request_handler.plane.strong, harness.name()
+    return harness.hosts[0].runtime.stores.request_handler.plane.strong, harness.name()
 
 
 async def test_a_store_without_strong_records_is_detected_cheaply(harness: StoreCluster) -> None:
@@ -55,7 +55,7 @@ async def test_a_write_that_always_loses_ends_by_its_deadline(harness: StoreClus
         async def propose(self, *args: Any) -> Any:
             return 1, 1, failed("compare_failed", [7, 7])
 
-    busy = Busy(harness.hosts[0].group, lambda floor: floor + 1, lambda *_: None)
+    busy = Busy(harness.hosts[0].runtime.group, lambda floor: floor + 1, lambda *_: None)
 
     def note(value: bytes | None) -> bytes:
         seen.append(value)

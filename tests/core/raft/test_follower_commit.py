@@ -21,17 +21,19 @@ async def unacknowledged(hosts=3):
     async with VirtualCluster.local(hosts) as cluster:
         await cluster.hosts["a"].kv.put("key", "old")
         await pause(2)
-        leader, follower, *_ = sorted(cluster.hosts.values(), key=lambda host: not host.group.leads)
-        leader.driver.node.leadership.rtt_s = lambda peer: 0.002
-        leader.driver.node.leadership.commit_by_majority = lambda: None
+        leader, follower, *_ = sorted(
+            cluster.hosts.values(), key=lambda host: not host.runtime.group.leads
+        )
+        leader.runtime.raft.node.leadership.rtt_s = lambda peer: 0.002
+        leader.runtime.raft.node.leadership.commit_by_majority = lambda: None
         try:
             yield SimpleNamespace(leader=leader, follower=follower, world=cluster.world)
         finally:
-            del leader.driver.node.leadership.commit_by_majority
+            del leader.runtime.raft.node.leadership.commit_by_majority
 
 
 async def commits(lab):
-    node = lab.follower.driver.node
+    node = lab.follower.runtime.raft.node
     before = node.commit_index
     await asyncio.gather(lab.follower.kv.put("key", "new", timeout=0.2), return_exceptions=True)
     return node.commit_index > before
@@ -68,8 +70,8 @@ async def the_followers_disk_must_have_the_entry():
 
 async def a_folder_in_doubt_does_not_count():
     async with unacknowledged() as lab:
-        lab.follower.driver.journal.set_doubt("a copy")
-        lab.follower.driver.node.follower._doubt_until = 1 << 30
+        lab.follower.runtime.raft.journal.set_doubt("a copy")
+        lab.follower.runtime.raft.node.follower._doubt_until = 1 << 30
         assert not await commits(lab)
 
 
@@ -77,28 +79,32 @@ async def a_folder_stays_in_doubt_without_what_it_may_have_committed():
     async with unacknowledged() as lab:
         slow_down(lab, lab.follower, 2)
         assert not await commits(lab)
-        lab.follower.driver.journal.set_doubt("a copy")
+        lab.follower.runtime.raft.journal.set_doubt("a copy")
         await pause(1)
-        assert lab.follower.driver.journal.doubt
+        assert lab.follower.runtime.raft.journal.doubt
 
 
 async def a_replaced_folder_does_not_count():
     async with unacknowledged() as lab:
-        lab.follower.driver.journal.folder_id = "another"
-        leadership = lab.leader.driver.node.leadership
+        lab.follower.runtime.raft.journal.folder_id = "another"
+        leadership = lab.leader.runtime.raft.node.leadership
         leadership.progress_of = lambda peer, folder: leadership.progress[peer]  # not noticed yet
         assert not await commits(lab)
 
 
 async def the_leaders_membership_must_be_committed():
     async with unacknowledged() as lab:
-        lab.leader.driver.node.configuration_index = lab.leader.driver.node.commit_index + 1
+        lab.leader.runtime.raft.node.configuration_index = (
+            lab.leader.runtime.raft.node.commit_index + 1
+        )
         assert not await commits(lab)
 
 
 async def the_followers_membership_must_be_committed():
     async with unacknowledged() as lab:
-        lab.follower.driver.node.configuration_index = lab.follower.driver.node.commit_index + 1
+        lab.follower.runtime.raft.node.configuration_index = (
+            lab.follower.runtime.raft.node.commit_index + 1
+        )
         assert not await commits(lab)
 
 

@@ -31,7 +31,7 @@ def reunite_with_deposed_leader(hosts, is_removing=False):
     hosts.ready(restored)
     hosts.stop(minority)
     if is_removing:
-        node = hosts[leader].driver.node
+        node = hosts[leader].runtime.raft.node
         node.membership.change_members(Change("remove", witnesses[0]), lambda error: None)
         for _ in range(10_000):  # in steps so short that the entry reaches no other host
             if not node.configuration.is_voter(witnesses[0]):
@@ -48,7 +48,7 @@ def reunite_with_deposed_leader(hosts, is_removing=False):
     hosts.start(minority)
     world.network.heal()
     world.machines[leader].resume()
-    assert world.go_until(lambda: hosts[restored].driver.node.leader == leader, 5)
+    assert world.go_until(lambda: hosts[restored].runtime.raft.node.leader == leader, 5)
     return leader, restored, witnesses
 
 
@@ -70,16 +70,16 @@ def serves_a_stale_read(hosts, leader, restored, witnesses):
 
 def stays_leader(hosts, leader, restored, witnesses):
     hosts.world.go(5)
-    return hosts[leader].group.leads
+    return hosts[leader].runtime.group.leads
 
 
 def ends_the_doubt(hosts, leader, restored, witnesses):
     hosts.world.go(5)
-    return not hosts[restored].driver.journal.doubt
+    return not hosts[restored].runtime.raft.journal.doubt
 
 
 def removes_a_witness(hosts, leader, restored, witnesses):
-    node = hosts[leader].driver.node
+    node = hosts[leader].runtime.raft.node
     node.membership.change_members(Change("remove", witnesses[0]), lambda error: None)
     hosts.world.go(3)
     return not node.configuration.is_voter(witnesses[0])
@@ -104,7 +104,7 @@ def test_a_deposed_leader_achieves_nothing(violation, count):
         hosts.start(witnesses)
         hosts.ready(hosts.names)
         assert hosts.call(leader, lambda host: host.kv.get("balance")) == 200
-        assert hosts.world.go_until(lambda: not hosts[restored].driver.journal.doubt, 5)
+        assert hosts.world.go_until(lambda: not hosts[restored].runtime.raft.journal.doubt, 5)
 
 
 @pytest.mark.parametrize("violation", BUGS)
@@ -118,13 +118,13 @@ def test_the_injected_bug_is_found(violation, monkeypatch):
 def test_restored_followers_regain_their_votes_without_an_election(count, copies):
     with Hosts(count) as hosts:
         leader = hosts.world.leader().id
-        term, restored = hosts[leader].group.term, hosts.names.replace(leader, "")[:copies]
+        term, restored = hosts[leader].runtime.group.term, hosts.names.replace(leader, "")[:copies]
         hosts.stop(restored)
         hosts.start(restored, restored=True)
         hosts.call(leader, lambda host: host.kv.put("key", 1))
         hosts.world.go(2)
-        assert not any(hosts[name].driver.journal.doubt for name in restored)
-        assert hosts[leader].group.leads and hosts[leader].group.term == term
+        assert not any(hosts[name].runtime.raft.journal.doubt for name in restored)
+        assert hosts[leader].runtime.group.leads and hosts[leader].runtime.group.term == term
 
 
 @pytest.mark.parametrize("has_bug", [False, True])
@@ -146,7 +146,7 @@ def test_a_vote_keeps_its_doubt_when_the_candidate_times_out(in_doubt):
     with Hosts(5) as hosts:
         hosts.stop("bcde")
         hosts.world.go(5)
-        node = hosts["a"].driver.node
+        node = hosts["a"].runtime.raft.node
         folders = {member.id: member.folder for member in node.configuration.members}
         node.elections._campaign()
         vote = {"term": node.term, "ok": True}
@@ -166,7 +166,7 @@ def test_a_committed_removal_is_remembered_after_a_crash(has_bug, monkeypatch):
             removed, follower = hosts.names.replace(leader, "")
             hosts.call(leader, lambda host: host.kv.put("key", 1))
             world.go(0.2)
-            hosts[leader].driver.change_members(Change("remove", removed), errors.append)
+            hosts[leader].runtime.raft.change_members(Change("remove", removed), errors.append)
             assert world.go_until(lambda: errors == [None], 5)
             hosts.stop(removed)
             world.go(0.1)
@@ -191,6 +191,6 @@ def test_the_default_successor_is_not_in_doubt(has_bug, monkeypatch):
         hosts.stop(restored)
         hosts.start(restored, restored=True)
         hosts.world.go(2)
-        transfer = hosts[leader].driver.node.transfer
+        transfer = hosts[leader].runtime.raft.node.transfer
         transfer.start(None, lambda error: None)
         assert transfer.target == (restored if has_bug else trusted)

@@ -105,7 +105,7 @@ async def announce(host: Host, other_id: str, address: str) -> None:
 
 def forget_history(host: Host, oldest_revision: int) -> None:
     """Make the revisions before `oldest_revision` unavailable to watches."""
-    host.machine._events.oldest_revision = oldest_revision
+    host.runtime.group.machine._events.oldest_revision = oldest_revision
 
 
 async def contents(host: Host) -> dict[str, Any]:

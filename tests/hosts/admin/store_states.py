@@ -93,11 +93,11 @@ def record_options(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
 def report_lag(host: Host) -> None:
     """Make the host report a peer that is behind, a retained log and a problem."""
     lag = {"connected": True, "hints_bytes": 12, "behind_updates": 3, "fresh_age_s": 0.5}
-    log = host.stores.replica.log
+    log = host.runtime.stores.replica.log
     retained = {**log.statistics(), "retained_records": 2, "retained_bytes": 900}
     log.statistics = lambda: retained
     host.runtime.replication.lag = lambda: {"b": lag}
-    host.stores.problems.append("clock of b is ahead")
+    host.runtime.stores.problems.append("clock of b is ahead")
 
 
 def report_partition(host: Host) -> None:

@@ -94,7 +94,7 @@ async def test_waiting_workers_share_messages_and_learn_of_dropped_ones():
         assert sorted(value for value, _ in await taking) == [0, 1, 2, 3]
         await publish(host, "dropped", "last")
         await host.topic("t", messages_max=1).info()
-        await until(lambda: len(rows.under(host.machine, rows.MESSAGE)) == 1)
+        await until(lambda: len(rows.under(host.runtime.group.machine, rows.MESSAGE)) == 1)
         await worker(host, "take", group="g", status=410)
         assert (await worker.take(host))[0] == "last"
 

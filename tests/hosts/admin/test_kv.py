@@ -18,12 +18,19 @@ pytestmark = [pytest.mark.sockets, pytest.mark.quick, pytest.mark.runner(run=run
 async def test_a_value_is_written_read_and_deleted(
     host: Host, http: aiohttp.ClientSession, url: str, /
 ) -> None:
-    revision, index = host.machine.revision + 1, host.machine.applied_index
+    revision, index = (
+        host.runtime.group.machine.revision + 1,
+        host.runtime.group.machine.applied_index,
+    )
     async with http.put(f"{url}/v1/kv/users/ann", json={"age": 3}) as answer:
         assert answer.status == 200
         written = await answer.json()
-        assert index < written.pop("index") <= host.machine.applied_index
-        assert written == {"key": "users/ann", "revision": revision, "term": host.group.term}
+        assert index < written.pop("index") <= host.runtime.group.machine.applied_index
+        assert written == {
+            "key": "users/ann",
+            "revision": revision,
+            "term": host.runtime.group.term,
+        }
         assert answer.headers["ETag"] == f'"{revision}"'
     async with http.get(f"{url}/v1/kv/users/ann") as answer:
         read = await answer.json()

@@ -43,7 +43,7 @@ async def test_the_cluster_is_shown_with_lag_and_where_the_leader_is_administere
         await b.kv.get("any key")  # b has now applied the announcement of a
         body = await (await http.get(f"http://{b.admin_address}/v1/cluster")).json()
         assert (body["leader"], body["leader_admin"]) == ("a", host.admin_address)
-        await until(lambda: host.mesh.rtt("b") is not None)
+        await until(lambda: host.runtime.mesh.rtt("b") is not None)
         reach = await (await http.get(f"{url}/v1/cluster/reachability")).json()
         assert reach["a"]["b"]["rtt_ms"] > 0
 
@@ -98,7 +98,7 @@ async def test_names_locks_elections_and_snapshots_are_listed(
     async with host.lock("rebuild") as lock, host.election("cron").campaign(1) as leading:
         assert (await get("locks"))["locks"][0]["token"] == lock.token
         assert (await get("elections"))["elections"][0]["term"] == leading.term
-    applied = host.machine.applied_index
+    applied = host.runtime.group.machine.applied_index
     made = await (await http.post(f"{url}/v1/snapshots")).json()
     assert made["index"] >= applied
     assert (await get("snapshots"))["snapshots"] == [made]

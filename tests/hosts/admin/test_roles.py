@@ -103,7 +103,7 @@ async def test_each_order_needs_its_role(caplog: pytest.LogCaptureFixture) -> No
         served(admin_tokens=TOKENS) as host,
         aiohttp.ClientSession(f"http://{host.admin_address}") as http,
     ):
-        calls, revision = record_calls(host), host.machine.revision
+        calls, revision = record_calls(host), host.runtime.group.machine.revision
 
         async def status(role: str, method: str, path: str) -> int:
             token = {"Authorization": f"Bearer {TOKENS.get(role)}"}
@@ -113,7 +113,7 @@ async def test_each_order_needs_its_role(caplog: pytest.LogCaptureFixture) -> No
         for one in OPERATIONS:
             for role in ROLES[: ROLES.index(role_in_guide(one.name, one.writes))]:
                 assert await status(role, one.method, one.path) == 403, (role, one.path)
-        assert (calls, host.machine.revision) == ([], revision)
+        assert (calls, host.runtime.group.machine.revision) == ([], revision)
         assert await status("nobody", "GET", "/v1/kv") == 401
         assert [await status(role, "GET", "/v1/kv") for role in ROLES] == [200] * len(ROLES)
         spy(host, "transfer_leadership", return_value="c")

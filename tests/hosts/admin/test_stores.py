@@ -38,7 +38,7 @@ async def test_stores_are_listed_with_their_ring_and_their_lag(
     report_lag(host)
     body = await (await http.get(f"{url}/v1/stores")).json()
     assert [store["name"] for store in body["stores"]] == ["carts"]
-    assert body["ring"]["epoch"] == host.stores.replica.placement.ring.epoch
+    assert body["ring"]["epoch"] == host.runtime.stores.replica.placement.ring.epoch
     assert body["peers"]["b"]["behind_updates"] == 3
     assert body["log"]["retained_bytes"] == 900
 
@@ -47,11 +47,11 @@ async def test_a_key_is_written_read_and_deleted_at_a_level_with_receipts(
     host: Host, http: aiohttp.ClientSession, url: str, /, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     carts, key = await open_carts(host), f"{url}{CARTS}/keys/ann/1"
-    options, index = record_options(monkeypatch), host.machine.applied_index
+    options, index = record_options(monkeypatch), host.runtime.group.machine.applied_index
     async with http.put(f"{key}?consistency=strong", json={"qty": 2}) as answer:
         receipt = await answer.json()
-        assert (receipt["achieved"], receipt["term"]) == ("strong", host.group.term)
-        assert index < receipt["index"] <= host.machine.applied_index
+        assert (receipt["achieved"], receipt["term"]) == ("strong", host.runtime.group.term)
+        assert index < receipt["index"] <= host.runtime.group.machine.applied_index
         assert host.session(urlsafe_b64decode(answer.headers["Session-Token"])).token
     async with http.get(f"{key}?level=linearizable") as answer:
         body = await answer.json()

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.sockets, pytest.mark.runner(run=run)]
 async def test_changes_arrive_in_order_from_the_asked_revision(
     host: Host, http: aiohttp.ClientSession, url: str, /
 ) -> None:
-    start = host.machine.revision
+    start = host.runtime.group.machine.revision
     for number in range(3):
         await http.put(f"{url}/v1/kv/u/{number}", json=number)
     await http.put(f"{url}/v1/kv/other", json=0)
@@ -42,7 +42,7 @@ async def test_a_client_that_comes_back_goes_on_behind_its_last_event(
     """One revision changes three keys; the connection broke after the second of them."""
 
     await host.kv.txn(txn.If(), txn.Then(*(txn.put(f"k{n}", n) for n in range(3))))
-    first = host.machine.revision
+    first = host.runtime.group.machine.revision
     await host.kv.put("k9", 9)
     watch = f"{url}/v1/watch?from_revision={first}"
     async with http.get(watch) as answer:

@@ -115,7 +115,7 @@ async def test_retry_sets_the_backoff_and_a_lasting_failure_is_reported():
         assert all(
             most / 2 <= one < most + 0.5 for one, most in zip(waits, [4, 4, 8, 8, 8], strict=True)
         )
-        problems = cluster.hosts["a"].stores.problems
+        problems = cluster.hosts["a"].runtime.stores.problems
         assert sum("'shop/db' keeps failing" in one for one in problems) == 1
     with pytest.raises(quorate.UsageError, match="omit on="):
         Supervisor({"db": Db}, retry=Retry(on=OSError))
@@ -182,7 +182,9 @@ async def interrupted(size, how, times, plan):
                 victim = await asyncio.wait_for(victims.get(), 15)
                 await getattr(cluster, how)(victim)
                 await join(await cluster.restart(victim))
-        return len(SCRIPT.starts), cluster.hosts["a"].machine.agent("shop") is not None
+        return len(SCRIPT.starts), cluster.hosts["a"].runtime.group.machine.agent(
+            "shop"
+        ) is not None
 
 
 @pytest.mark.parametrize("size", [1, 3, 5])
@@ -222,7 +224,7 @@ async def test_a_child_that_kills_the_host_during_the_first_start(kills, lives):
                 await cluster.kill("a")
                 await join(host := await cluster.restart("a"))
         await first
-        assert (host.machine.agent("new/db") is not None) == lives
+        assert (host.runtime.group.machine.agent("new/db") is not None) == lives
         assert len(SCRIPT.starts) == (2 if lives else 3)
 
 

@@ -43,7 +43,7 @@ def test_a_host_stops_though_its_agents_go_on() -> None:
         began = loop.time()
         host = cluster.hosts["a"]
         await host.stop()
-        assert "2 agent turns kept running" in host.stores.problems[-1]
+        assert "2 agent turns kept running" in host.runtime.stores.problems[-1]
         return loop.time() - began
 
     assert loop.run_until_complete(scenario()) < 5

@@ -63,7 +63,7 @@ async def test_on_stop_times_out(host, /):
     await (await host.agents.start(FailsToStop, "one")).activate()
     await host.agents.stop("one")
     await pause(6)
-    assert any("on_stop raised TimeoutError" in one for one in host.stores.problems)
+    assert any("on_stop raised TimeoutError" in one for one in host.runtime.stores.problems)
 
 
 async def test_a_cancelled_turn_still_stops_its_agent(host, /):

@@ -97,14 +97,14 @@ async def late_confirmations(delay_s, *, is_local=False, **settings):
         sender = await host.agents.start(Messenger, "sender", hints={"host": host.id})
         proxy = await host.agents.start(Messenger, "receiver", hints={"host": target.id})
         await proxy.send("tell", [], 0)  # activates it
-        renew = host.group.renew
+        renew = host.runtime.group.renew
 
         async def renew_late(*args, **options):
             answer = await renew(*args, **options)
             await sleep(delay_s)
             return answer
 
-        host.group.renew = renew_late
+        host.runtime.group.renew = renew_late
         receiver = target.runtime.agents.parts.activations.live["receiver"].agent
         yield cluster, host, sender.options(timeout=30), receiver.numbers
 
@@ -120,7 +120,7 @@ async def test_messages_wait_for_the_confirmation_and_keep_their_order(how, is_l
         received_before = list(received)
         await sleep(1)
         assert received == received_before
-        del host.group.renew
+        del host.runtime.group.renew
         await calls
         await sleep(0.5)
         assert received == numbers
@@ -141,7 +141,7 @@ async def test_waiting_messages_are_not_sent_if_no_confirmation_comes(how, endin
         else:
             await block(network, network.of(host.id), 5)
         await sleep(1)
-        del host.group.renew
+        del host.runtime.group.renew
         with pytest.raises(quorate.QuorateError):
             await call
         await sleep(5)
@@ -154,7 +154,7 @@ async def test_a_waiting_tell_outlasts_an_outage_like_the_write_of_its_turn():
     async with late_confirmations(10) as (cluster, host, sender, received):
         call = asyncio.ensure_future(sender.send("tell", [1], DOUBT_S))
         await sleep(DOUBT_S + 0.5)
-        del host.group.renew
+        del host.runtime.group.renew
         await block(cluster.world.network, cluster.world.network.links.values(), 4)
         await call
         await sleep(1)
@@ -168,7 +168,7 @@ async def test_an_agent_that_continues_in_a_minority_sends_in_order(monkeypatch)
         await sleep(DOUBT_S + 0.1)
         await block(cluster.world.network, cluster.world.network.of(host.id), 6)
         assert received == [1, 2, 3]
-        del host.group.renew
+        del host.runtime.group.renew
 
 
 async def test_only_a_limited_number_of_messages_wait(monkeypatch):
@@ -176,7 +176,7 @@ async def test_only_a_limited_number_of_messages_wait(monkeypatch):
     async with late_confirmations(10) as (_, host, sender, _):
         call = asyncio.ensure_future(sender.send("tell", list(range(40)), 0.1))
         await sleep(DOUBT_S + 1)
-        del host.group.renew
+        del host.runtime.group.renew
         with pytest.raises(quorate.Fenced, match="nothing was sent"):
             await call
 
@@ -196,7 +196,7 @@ async def test_the_limit_includes_messages_that_also_wait_for_a_shared_commit(mo
         sender.tell.send("tell", [-1], 0.01)  # the next turn starts before this one's commit
         call = asyncio.ensure_future(sender.tell_burst(count, DOUBT_S))
         await sleep(DOUBT_S + 0.1)
-        del host.group.renew
+        del host.runtime.group.renew
         with pytest.raises(quorate.Fenced, match="nothing was") if count > 3 else nullcontext():
             await call
         await sleep(1)
@@ -208,7 +208,7 @@ async def test_an_ask_that_expires_unsent_does_not_count_against_its_receiver():
         with pytest.raises(quorate.Fenced):
             await sender.send("ask", [1], DOUBT_S)
         assert ("receiver", "add") not in host.runtime.agents.parts.calls.breakers.failing
-        del host.group.renew
+        del host.runtime.group.renew
 
 
 @pytest.mark.parametrize("ending", ["confirmed", "lost", "cut off", "killed"])
@@ -219,7 +219,7 @@ async def test_an_ask_that_expires_unsent_does_not_fail_the_start_of_its_agent(e
             agents.start(Starter, "starter", hints={"host": host.id}, timeout=30)
         )
         await sleep(DOUBT_S + 2)
-        del host.group.renew
+        del host.runtime.group.renew
         if ending == "lost":
             host.runtime.agents.host_lease._abandon()
         elif ending == "cut off":
@@ -235,7 +235,7 @@ async def test_a_timer_whose_ask_expires_unsent_is_reported(caplog):
     async with late_confirmations(10) as (_, host, sender, _):
         await sender.set_timer()
         await sleep(DOUBT_S + 2)
-        del host.group.renew
+        del host.runtime.group.renew
         assert "a timer raised Fenced" in caplog.text
 
 
@@ -258,7 +258,7 @@ async def test_an_idle_agent_sends_only_if_it_still_exists(
         if is_stopped:
             await leader.agents.stop("sender")
         await sleep(1)
-        del host.group.renew
+        del host.runtime.group.renew
         await sleep(5)
         assert received == expected
 
@@ -290,7 +290,7 @@ async def test_tells_from_a_thread_keep_their_order_when_the_confirmation_arrive
         thread = threading.Thread(target=activation.agent.turn_context.run, args=(tell_twice,))
         thread.start()
         assert has_checked_lease.wait(30)
-        del host.group.renew
+        del host.runtime.group.renew
         await activation.wait_holds()
         is_confirmed.set()
         thread.join()

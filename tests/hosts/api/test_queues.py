@@ -66,7 +66,7 @@ async def test_the_commands_limit_keys_and_empty_a_queue(host, session, url, /, 
     assert await printed("queue purge q") == "jobs deleted: 2"
     assert await printed("queue purge q --status all") == "jobs deleted: 2"
     await printed("queue delete q")
-    assert host.machine.jobs.rules("q").key_limit == 0
+    assert host.runtime.group.machine.jobs.rules("q").key_limit == 0
 
 
 @pytest.mark.runner(run=run)

@@ -61,5 +61,5 @@ async def test_a_new_group_keeps_labels_but_no_drains(tmp_path: Path, how: str) 
         quorate.recover(tmp_path / how / "a")
     async with Host("a", data=tmp_path / how / "a", **FAST) as host:
         await host.ready(30)
-        assert host_overrides.read(host.group, "a") == {"labels": {"zone": "eu"}}
-        assert host_overrides.read(host.group, "b") == {}
+        assert host_overrides.read(host.runtime.group, "a") == {"labels": {"zone": "eu"}}
+        assert host_overrides.read(host.runtime.group, "b") == {}

@@ -23,9 +23,11 @@ async def messages_after_recovery(folder, monkeypatch):
             for value in ("lost", "second", "third"):
                 await a.topic("news").publish("item", value)
             (first,) = [
-                key for key in a.stores.replica.keys(unsequenced.STORE) if key.endswith(".1")
+                key
+                for key in a.runtime.stores.replica.keys(unsequenced.STORE)
+                if key.endswith(".1")
             ]
-            a.stores.replica.put(unsequenced.STORE, first, None)
+            a.runtime.stores.replica.put(unsequenced.STORE, first, None)
             await cluster.stop()
         quorate.recover(folder / "a")
         a = await cluster.restart("a")

@@ -34,8 +34,10 @@ async def test_a_key_is_put_read_listed_and_deleted(
     shell: Shell, host: Host, /, capsys: Capture
 ) -> None:
     assert await shell.run("kv", "put", "users/ann b", '{"age": 3}') == 0
-    receipt = f"revision {host.machine.revision}  term {host.group.term}  index "
-    assert 0 < int(shell.out.removeprefix(receipt)) <= host.machine.applied_index
+    receipt = (
+        f"revision {host.runtime.group.machine.revision}  term {host.runtime.group.term}  index "
+    )
+    assert 0 < int(shell.out.removeprefix(receipt)) <= host.runtime.group.machine.applied_index
     assert await shell.run("kv", "get", "users/ann b") == 0
     assert json.loads(shell.out) == {"age": 3}
     assert await shell.run("kv", "get", "users/ann b", "--json", "--level", "local") == 0
@@ -52,7 +54,7 @@ async def test_a_compare_that_fails_is_a_refusal_with_the_present_record(
     shell: Shell, host: Host, /, capsys: Capture
 ) -> None:
     assert await shell.run("kv", "put", "k", "1", "--if-absent") == 0
-    first = str(host.machine.revision)
+    first = str(host.runtime.group.machine.revision)
     assert await shell.run("kv", "put", "k", "2", "--if-absent") == 1
     assert "found version 1" in shell.err
     assert await shell.run("kv", "put", "k", "2", "--if-version", "1") == 0
@@ -98,7 +100,7 @@ async def test_the_cluster_its_members_and_links_are_shown(
     assert "certificate expires 2033-05-18 03:33 UTC  authority expires 2065-01-24" in shell.out
     assert "not used: torn" in shell.out
     assert await shell.run("status", "--json") == 0
-    assert json.loads(shell.out)["term"] == host.group.term
+    assert json.loads(shell.out)["term"] == host.runtime.group.term
     await host.registry.register("cart:7", b"\x01")
     await host.snapshot()
     async with host.lock("rebuild"), host.election("cron").campaign(1):
@@ -108,7 +110,7 @@ async def test_the_cluster_its_members_and_links_are_shown(
             assert await shell.run(*words, "--json") == 0
             json.loads(shell.out)
     async with added(host, "b"):
-        spy(host.group.requests, "ask", side_effect=Unavailable("no answer"))
+        spy(host.runtime.group.requests, "ask", side_effect=Unavailable("no answer"))
         assert await shell.run("reachability") == 0
     assert "RTT_MS" in shell.out
     assert "unknown: no answer" in shell.out
@@ -128,7 +130,7 @@ async def test_orders_reach_the_host(shell: Shell, host: Host, /, capsys: Captur
         assert await shell.run("transfer", "c") == 0
         assert (shell.out, host.leader) == ("c leads\n", "c")
         assert await shell.run("snapshot") == 0
-        assert host.replicated.latest() is not None
+        assert host.runtime.folder.state.latest() is not None
 
 
 async def test_an_error_says_the_outcome_and_the_leader(

@@ -42,7 +42,7 @@ async def test_stores_are_listed_with_replication(
     lines = shell.out.splitlines()
     assert lines[0].split() == ["STORE", "RESOLVER", "REPLICAS", "KEYS", "CONFLICTS"]
     assert lines[1].split() == ["carts", "lww", "3", "0", "0"]
-    assert f"ring epoch {host.stores.replica.placement.ring.epoch}: a\n" in shell.out
+    assert f"ring epoch {host.runtime.stores.replica.placement.ring.epoch}: a\n" in shell.out
     assert "log retained for peers: 2 records, 900 bytes" in shell.out
     assert "problem: clock of b is ahead" in shell.out
     assert await shell.run("store", "list", "--json") == 0
@@ -58,9 +58,12 @@ async def test_a_key_is_written_and_read_with_its_receipt_and_session(
     assert await shell.run(*words, "--consistency", "strong", "--session", "") == 0
     first, second = shell.out.splitlines()
     written = (await host.store("carts").get_entry("ann b")).version
-    version, epoch = f"{written.actor}:{written.seq}", host.stores.replica.placement.ring.epoch
+    version, epoch = (
+        f"{written.actor}:{written.seq}",
+        host.runtime.stores.replica.placement.ring.epoch,
+    )
     assert re.fullmatch(
-        rf"strong  version {version}  term {host.group.term}  index \d+  "
+        rf"strong  version {version}  term {host.runtime.group.term}  index \d+  "
         f"on disk at a  ring epoch {epoch}",
         first,
     )

@@ -21,7 +21,10 @@ async def publish(side, *values):
 
 
 def open_claims(host):
-    return [attempts.read_claim(one) for one in rows.under(host.machine, rows.CLAIM).values()]
+    return [
+        attempts.read_claim(one)
+        for one in rows.under(host.runtime.group.machine, rows.CLAIM).values()
+    ]
 
 
 async def dead(side):

@@ -63,4 +63,4 @@ async def test_the_result_of_a_retried_ask_is_released():
         await host.agents.start(Page, "page")
         await client.agents.get("page").options(request_id="given").read()
         await client.agents.get("page").options(retry=3).read()
-        await until(lambda: len(host.machine.kv_range(ns=NAMESPACE, limit=9)) == 1)
+        await until(lambda: len(host.runtime.group.machine.kv_range(ns=NAMESPACE, limit=9)) == 1)

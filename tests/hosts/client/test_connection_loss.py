@@ -70,7 +70,7 @@ async def test_everything_goes_on_when_its_host_is_killed() -> None:
 async def test_a_host_without_a_majority_is_left_for_one_with() -> None:
     async with hosts(3) as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
         first = client.statistics()["host"]
-        await cluster.hosts[first].mesh.close()
+        await cluster.hosts[first].runtime.mesh.close()
         await until(lambda: client.statistics()["host"] not in (first, None))
         assert await client.kv.increment("n", retry=AGAIN) == 1
 
@@ -172,7 +172,7 @@ async def test_a_client_that_leaves_leaves_nothing(monkeypatch: pytest.MonkeyPat
         shop.tell.note("last")
         await client.stop()
         assert list(map(type, await ends)) == [quorate.LockLost, quorate.Stopped]
-        await until(lambda: not served() and host.machine.lock("door") is None)
+        await until(lambda: not served() and host.runtime.group.machine.lock("door") is None)
         assert [one.name for one in await host.agents.list()] == ["stays"]
         assert (await host.registry.count(), await host.agents.get("stays").note()) == (0, ["last"])
         with pytest.raises(quorate.Stopped):

@@ -112,7 +112,7 @@ async def test_dropped_and_large_messages():
         await anext(loop)
         await publish(host, "dropped", "last")
         await host.topic("t", messages_max=1).info()
-        await until(lambda: len(rows.under(host.machine, rows.MESSAGE)) == 1)
+        await until(lambda: len(rows.under(host.runtime.group.machine, rows.MESSAGE)) == 1)
         with pytest.raises(quorate.Compacted):
             await anext(loop)
         assert (await anext(loop)).value == "last"
@@ -283,7 +283,7 @@ async def test_a_backlog_comes_in_batches_and_in_order_around_slow_messages():
 
     async with connected() as (host, client):
         await publish(host, *range(150))
-        before = host.machine.revision
+        before = host.runtime.group.machine.revision
         async with running(watch(client).work(handle)):
             await until(lambda: len(seen) >= 150 and not open_claims(host))
-        assert seen == list(range(150)) and host.machine.revision - before < 75
+        assert seen == list(range(150)) and host.runtime.group.machine.revision - before < 75

@@ -13,12 +13,12 @@ pytestmark = pytest.mark.processes
 @scenario
 async def test_a_client_releases_its_generated_ids_and_no_others():
     async with connected() as (host, client):
-        await until(lambda: host.machine.command_version >= 8)
+        await until(lambda: host.runtime.group.machine.command_version >= 8)
         store, topic = client.store("carts"), client.topic("news")
         local_ids = host.runtime.stores.request_handler.request_ids
 
         def use():
-            return host.machine.requests_size_bytes, local_ids.used_ratio
+            return host.runtime.group.machine.requests_size_bytes, local_ids.used_ratio
 
         given = [
             await store.put("given", 1, request_id="r"),
@@ -48,7 +48,7 @@ async def test_a_client_ignores_that_a_host_cannot_forget(monkeypatch, caplog):
         await client.kv.put("key", 1, retry=2)
         await until(lambda: flushes)
         assert await client.kv.increment("key") == 2
-        assert host.machine.requests_size_bytes
+        assert host.runtime.group.machine.requests_size_bytes
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 

@@ -64,7 +64,7 @@ async def test_an_upload_continues_on_another_connection(small):
             first.back.clear()
             second.back.clear()
             writing = asyncio.ensure_future(client.kv.put("k", value))
-            await until(lambda: host.machine.statistics()["large_values"])
+            await until(lambda: host.runtime.group.machine.statistics()["large_values"])
             used, other = (first, second) if first._tasks else (second, first)
             await used.cut()
             other.back.set()
@@ -126,4 +126,4 @@ async def test_a_backup_has_the_chunks(tmp_path):
         await host.ready(60)
         assert await host.kv.get("k") == VALUE
         await host.kv.delete("k")
-        assert host.machine.next_deadline_ms() is not None
+        assert host.runtime.group.machine.next_deadline_ms() is not None

@@ -16,7 +16,9 @@ async def test_the_session_of_a_client_fails_once():
     async with connected() as (host, client):
         await host.store("s").put("k", 1, consistency="strong")
         await host.session().ready()
-        session = client.session(host.stores.request_handler.plane.keyring.token(Past({12345: 7})))
+        session = client.session(
+            host.runtime.stores.request_handler.plane.keyring.token(Past({12345: 7}))
+        )
         with pytest.raises(SessionLost):
             await client.store("s").put("k", 2, session=session)
         await client.store("s").put("k", 3, session=session)

@@ -191,7 +191,10 @@ async def test_http_watches_that_resume_skip_nothing_silently(tmp_path, disaster
     async with site_of(tmp_path, disaster) as site:
         await site.checkpoint()
         await write_what_is_lost(site)
-        revision, cursor = site.host.group.machine.revision, site.host.topic("t").watch().cursor
+        revision, cursor = (
+            site.host.runtime.group.machine.revision,
+            site.host.topic("t").watch().cursor,
+        )
         await site.strike()
         await site.host.topic("t").publish("new", 1, consistency="strong")
         kind, data = await first_event("watch", f"{revision}.1")

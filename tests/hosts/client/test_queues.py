@@ -49,7 +49,7 @@ async def test_a_put_and_a_take_restore_their_options_after_a_delete():
             await host.queue("q").delete()
             await producer.put(1)
             await (await anext(worker.take(ttl=600))).done()
-            rules = host.machine.jobs.rules("q")
+            rules = host.runtime.group.machine.jobs.rules("q")
             assert (rules.jobs_max, rules.key_limit) == (7, 3)
 
 
@@ -85,7 +85,10 @@ async def test_workers_on_a_client_and_a_host_share_a_batch():
         workers = [start_worker(host, "host"), start_worker(client, "client")]
 
         def standing_takes():
-            return sum(bool(waiter.host) for waiter in host.machine.jobs.waiters("q", 0).values())
+            return sum(
+                bool(waiter.host)
+                for waiter in host.runtime.group.machine.jobs.waiters("q", 0).values()
+            )
 
         await until(lambda: standing_takes() == 2)
         jobs = await client.queue("q").put_many(range(6))

@@ -75,7 +75,7 @@ async def test_a_write_goes_on_after_a_removal_without_warning() -> None:
         a, b = cluster.hosts["a"], cluster.hosts["b"]
         async with quorate.connect(ports(cluster), **PATIENT) as client:
             await b.members.remove("a", force=True)
-            await until(a.group.is_removed)
+            await until(a.runtime.group.is_removed)
             assert await client.kv.increment("n") == 1
 
 
@@ -201,7 +201,7 @@ async def test_a_new_client_skips_a_stalled_host_for_one_that_it_announces() -> 
     async with hosts(3) as cluster:
         a = cluster.hosts["a"]
         await until(lambda: admin_address(a.runtime, "b"))
-        a.group.stalled = "its disk hangs"
+        a.runtime.group.stalled = "its disk hangs"
         for discover, wanted in ((True, {"b", "c"}), (False, {"a"})):
             dialler = Dialler(a.admin_address, None, None, 10.0, discover)
             try:

@@ -39,15 +39,20 @@ asyncio.run(main())
 
 
 def years_left(host, key):
-    return round((kv_deadline_ms(host.machine, key) - host.group.time.now_ms()) / 1000 / YEAR_S, 4)
+    return round(
+        (kv_deadline_ms(host.runtime.group.machine, key) - host.runtime.group.time.now_ms())
+        / 1000
+        / YEAR_S,
+        4,
+    )
 
 
 @scenario
 async def test_a_ttl_counts_from_the_time_of_the_host():
     async with connected() as (host, client):
-        before_ms = host.group.time.now_ms()
+        before_ms = host.runtime.group.time.now_ms()
         await client.kv.put("put", 1, ttl=YEAR_S)
-        assert kv_deadline_ms(host.machine, "put") >= before_ms + 1000 * YEAR_S
+        assert kv_deadline_ms(host.runtime.group.machine, "put") >= before_ms + 1000 * YEAR_S
         await client.kv.cas("cas", 1, version=0, ttl=YEAR_S, retry=2)
         await client.kv.increment("increment", ttl=YEAR_S)
         await client.kv.txn(quorate.Then(quorate.put("txn", 1, ttl=YEAR_S)), request_id="r")
@@ -64,7 +69,10 @@ async def test_a_client_of_a_released_host_puts_the_ttl_on_a_lease(monkeypatch):
     monkeypatch.delitem(connection.CALLS, "group.time")
     async with connected() as (host, client):
         await client.kv.put("k", 1, ttl=60)
-        assert host.machine.lease((await client.kv.get_record("k")).lease).ttl_ms == 60_000
+        assert (
+            host.runtime.group.machine.lease((await client.kv.get_record("k")).lease).ttl_ms
+            == 60_000
+        )
 
 
 @scenario
@@ -75,15 +83,15 @@ async def test_a_released_client_keeps_the_ttl_of_a_key_that_it_updates(tmp_path
         pytest.skip("commit c28c9a2 is not in this clone")
     async with connected() as (host, _):
         await host.kv.put("k", 1, ttl=YEAR_S)
-        deadline_ms = kv_deadline_ms(host.machine, "k")
+        deadline_ms = kv_deadline_ms(host.runtime.group.machine, "k")
         child = await asyncio.create_subprocess_exec(
             *(sys.executable, "-c", RELEASED_CLIENT, host.admin_address),
             cwd=tmp_path,
             env={**os.environ, "PYTHONPATH": str(tmp_path)},
         )
         assert await child.wait() == 0
-        assert kv_deadline_ms(host.machine, "k") == deadline_ms
-        await until(lambda: host.machine.kv_get("leased") is None)
+        assert kv_deadline_ms(host.runtime.group.machine, "k") == deadline_ms
+        await until(lambda: host.runtime.group.machine.kv_get("leased") is None)
 
 
 @pytest.mark.parametrize("way", ["restore", "recover"])
@@ -94,7 +102,10 @@ async def test_deadlines_survive_a_disaster(tmp_path: Path, way):
         await a.kv.put("long", 1, ttl=YEAR_S)
         await a.kv.put("short", 1, ttl=2)
         await a.backup(tmp_path / "backup")
-        deadline_ms, ms = kv_deadline_ms(a.machine, "long"), a.machine.time.ms
+        deadline_ms, ms = (
+            kv_deadline_ms(a.runtime.group.machine, "long"),
+            a.runtime.group.machine.time.ms,
+        )
     folder = tmp_path / "old" / "a"
     if way == "restore":
         shutil.rmtree(folder)
@@ -103,5 +114,8 @@ async def test_deadlines_survive_a_disaster(tmp_path: Path, way):
         quorate.recover(folder)
     async with quorate.Host("a", data=folder, **FAST) as a:
         await a.ready(60)
-        await until(lambda: a.machine.kv_get("short") is None)
-        assert kv_deadline_ms(a.machine, "long") == deadline_ms and a.group.time.now_ms() > ms
+        await until(lambda: a.runtime.group.machine.kv_get("short") is None)
+        assert (
+            kv_deadline_ms(a.runtime.group.machine, "long") == deadline_ms
+            and a.runtime.group.time.now_ms() > ms
+        )

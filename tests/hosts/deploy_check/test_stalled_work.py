@@ -8,9 +8,11 @@ from tests.hosts.deploy_check.clusters import running
 
 async def store(host, id_, **fields):
     """Write the rows of a run whose agent is not running, so that nothing changes them."""
-    run = rows.RunRow("order", "ship", b"", 0, int(host.group.clock.wall() * 1000), **fields)
+    run = rows.RunRow(
+        "order", "ship", b"", 0, int(host.runtime.group.clock.wall() * 1000), **fields
+    )
     writes = rows.opening(id_, run, 0)[: 1 if run.status in rows.OVER else 2]
-    await host.group.propose(commands.txn([], writes), 1000, 5)
+    await host.runtime.group.propose(commands.txn([], writes), 1000, 5)
 
 
 async def test_health_names_suspended_runs_and_reads_no_ended_run(monkeypatch):

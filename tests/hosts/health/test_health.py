@@ -83,9 +83,9 @@ async def test_a_cut_link_is_no_dead_host_from_wherever_it_is_seen():
 
 async def test_a_silent_host_does_not_make_it_late_and_an_older_one_is_no_problem():
     async with led_by_a() as (_, a, b, c):
-        del a.group.requests._handlers[collect.REPORT]
+        del a.runtime.group.requests._handlers[collect.REPORT]
         assert (await b.health()).text.endswith("all 3 hosts answer, and host a is the leader.")
-        c.group.requests.handle(collect.REPORT, lambda *_: None)
+        c.runtime.group.requests.handle(collect.REPORT, lambda *_: None)
         async with asyncio.timeout(1):
             health = await a.health(timeout=1)
         assert [one.kind for one in health.problems] == ["silent"]
@@ -175,7 +175,7 @@ async def test_agents_that_nobody_runs(monkeypatch):
         for name in "xyz":
             await c.agents.start(Idle, name)
         assert await a.health()
-        await Bindings(c.group).update("z", c.agents.look("z").epoch, status="failed")
+        await Bindings(c.runtime.group).update("z", c.agents.look("z").epoch, status="failed")
         await pause(1)
         assert (await a.health()).problems[0].text.endswith("too often: 'z'.")
         await c.agents.stop("z")

@@ -18,7 +18,7 @@ class Proud(quorate.Agent):
 async def test_deadlocks_and_restarts_are_named_beside_an_older_host():
     async with one_on_b(Proud) as (cluster, one):
         a, b, c = cluster.hosts.values()
-        del c.group.requests._handlers[collect.REPORT]
+        del c.runtime.group.requests._handlers[collect.REPORT]
         two = await a.agents.start(Proud, "two", hints={"host": "b"})
         await asyncio.gather(one.greet("two"), two.greet("one"), return_exceptions=True)
         parts = b.runtime.agents.parts

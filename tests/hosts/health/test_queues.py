@@ -104,7 +104,7 @@ async def test_a_stage_without_a_worker_is_named_unless_a_host_cannot_say(monkey
         assert texts[3:] == ["Ready jobs have no worker in 2 more queues."]
 
         with monkeypatch.context() as patch:  # as in an earlier release
-            patch.delitem(c.group.requests._handlers, client_registry.CONSUMERS)
+            patch.delitem(c.runtime.group.requests._handlers, client_registry.CONSUMERS)
             assert await reported(a) == []
             assert (await a.request("queues.show", name="v"))["unanswered"] == ["c"]
         await cluster.kill(c)

@@ -28,14 +28,14 @@ def cut(host: Host, others: list[Host]) -> None:
     """Partition in both directions, by redirecting the hosts to addresses where nothing listens."""
     nowhere = free_addresses(1)[0]
     for other in others:
-        host.mesh.set_override(other.id, nowhere)
-        other.mesh.set_override(host.id, nowhere)
+        host.runtime.mesh.set_override(other.id, nowhere)
+        other.runtime.mesh.set_override(host.id, nowhere)
 
 
 def heal(host: Host, others: list[Host]) -> None:
     for other in others:
-        host.mesh.set_override(other.id, None)
-        other.mesh.set_override(host.id, None)
+        host.runtime.mesh.set_override(other.id, None)
+        other.runtime.mesh.set_override(host.id, None)
 
 
 class Counter(quorate.Agent):

@@ -29,7 +29,7 @@ def at(host: Host) -> dict[str, str]:
 async def agreed(cluster: Cluster, addresses: dict[str, str]) -> None:
     """Wait until every host that runs has the group at these addresses, and serves."""
     for host in cluster.hosts.values():
-        await host.wait_until(
+        await host._wait_until(
             lambda host=host: at(host) == addresses or None, 10, f"{host.id}: {at(host)}"
         )
     await cluster.ready()
@@ -52,7 +52,7 @@ async def test_a_host_that_moved_takes_part_again_by_itself(
     if others == "of the first release":
         deaf_to_addresses(monkeypatch)
     async with Cluster.local(3, secret=SECRET, **FAST) as cluster:
-        mover = next(h for h in cluster.hosts.values() if not h.group.leads).id
+        mover = next(h for h in cluster.hosts.values() if not h.runtime.group.leads).id
         await cluster.stop_host(mover)
         new = only_own(cluster, mover, free_addresses(1)[0])
         back = await cluster.restart(mover, peers=new)
@@ -106,7 +106,7 @@ async def test_an_address_given_on_purpose_stays_until_the_host_moves(tmp_path: 
             assert host.runtime.own_address.moved_to(host.configuration) is None
             assert at(host) == {"a": other}
     async with Host.open(tmp_path / "a", listen=elsewhere, **FAST) as host:
-        await host.wait_until(lambda: at(host) == {"a": elsewhere} or None, 10, str(at(host)))
+        await host._wait_until(lambda: at(host) == {"a": elsewhere} or None, 10, str(at(host)))
 
 
 def test_a_host_that_moves_back_before_it_knew_that_the_group_had_heard_tells_it_again(

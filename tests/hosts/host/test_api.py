@@ -180,7 +180,7 @@ async def test_racing_registrations_on_three_hosts_have_one_winner(harness: Host
 async def test_wrong_calls_say_what_is_wrong_and_change_nothing(harness: HostCluster) -> None:
     a, _, _ = hosts(harness)
     await a.ready()
-    sent = a.group.submitter.statistics()["submitted_total"]
+    sent = a.runtime.group.submitter.statistics()["submitted_total"]
     with pytest.raises(LimitExceeded, match="448"):
         await a.kv.put("k" * 449, 1)
     with pytest.raises(LimitExceeded):
@@ -197,19 +197,21 @@ async def test_wrong_calls_say_what_is_wrong_and_change_nothing(harness: HostClu
         await a.leases.grant(0.01)
     with pytest.raises(UsageError):
         a.kv.watch("x", from_revision=-1)
-    assert a.group.submitter.statistics()["submitted_total"] == sent, "nothing left the host"
+    assert a.runtime.group.submitter.statistics()["submitted_total"] == sent, (
+        "nothing left the host"
+    )
 
 
 async def test_a_watch_of_forgotten_history_says_so(harness: HostCluster) -> None:
     a, _, _ = hosts(harness)
     await a.kv.put("x", 1)
-    events = a.machine._events
-    oldest, events.oldest_revision = events.oldest_revision, a.machine.revision
+    events = a.runtime.group.machine._events
+    oldest, events.oldest_revision = events.oldest_revision, a.runtime.group.machine.revision
     try:
         with pytest.raises(Compacted) as caught:
             async for _event in a.kv.watch("x", from_revision=1):
                 raise AssertionError("a gap was served")
-        assert caught.value.oldest_revision == a.machine.revision
+        assert caught.value.oldest_revision == a.runtime.group.machine.revision
     finally:
         events.oldest_revision = oldest
 
@@ -243,7 +245,7 @@ async def test_cancelled_calls_leave_nothing_behind(harness: HostCluster) -> Non
     await b.kv.put("c", 0)
     await a.kv.put("c", 1)
     for host in (a, b):
-        group = host.group.statistics()
+        group = host.runtime.group.statistics()
         assert group["proposer"]["inflight_ops"] == 0  # type: ignore[index]
         assert group["reads"]["waiting"] == 0  # type: ignore[index]
         assert group["deadlines"]["waiting"] == 0  # type: ignore[index]

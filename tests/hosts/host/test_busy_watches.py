@@ -19,8 +19,8 @@ def short_history(monkeypatch):
 
 
 async def compact(host):
-    revision = host.machine.revision + 1
-    while host.machine.events_oldest_revision <= revision:
+    revision = host.runtime.group.machine.revision + 1
+    while host.runtime.group.machine.events_oldest_revision <= revision:
         await host.kv.put("other", bytes(100_000))
 
 
@@ -55,7 +55,7 @@ async def test_a_missed_change_is_never_skipped(how, monkeypatch):
                 patch.setattr(subscriptions.Subscriptions, "on_events", lambda *_: None)
             await host.kv.put("own", "missed")
         if how == "in a snapshot":
-            host.group.subscriptions.on_snapshot_installed()
+            host.runtime.group.subscriptions.on_snapshot_installed()
         elif how == "before the watch":
             watch = host.kv.watch("own", after=watch.cursor)
         await compact(host)
@@ -68,10 +68,10 @@ async def test_a_missed_change_is_never_skipped(how, monkeypatch):
 async def test_an_abandoned_watch_is_no_longer_tracked():
     async with VirtualCluster.local(1) as cluster:
         host = cluster.hosts["a"]
-        before = len(host.group.subscriptions._everyone())
+        before = len(host.runtime.group.subscriptions._everyone())
         host.kv.watch("own")
         await host.kv.put("other", 1)
-        assert len(host.group.subscriptions._everyone()) == before
+        assert len(host.runtime.group.subscriptions._everyone()) == before
 
 
 @pytest.mark.parametrize("is_injected", [False, True])
@@ -98,7 +98,7 @@ async def test_a_topic_watch_keeps_the_index_for_as_long_as_it_exists(how, monke
     monkeypatch.setattr(message_index, "SWEEP_S", 1)
     async with VirtualCluster.local(3) as cluster:
         await cluster.hosts["a"].kv.put("elected", 1)
-        host = next(host for host in cluster.hosts.values() if not host.group.leads)
+        host = next(host for host in cluster.hosts.values() if not host.runtime.group.leads)
         topic = host.topic("t", messages_max=2)
         watch = topic.watch("own")
         if how != "not yet read":
@@ -120,7 +120,9 @@ async def test_a_message_that_is_dropped_while_the_index_loads_is_not_skipped(mo
     async with VirtualCluster.local(3) as cluster:
         await cluster.hosts["a"].topic("t").publish("own", "missed")
         await wait(1)
-        follower, _, leader = sorted(cluster.hosts.values(), key=lambda host: host.group.leads)
+        follower, _, leader = sorted(
+            cluster.hosts.values(), key=lambda host: host.runtime.group.leads
+        )
         monkeypatch.setattr(follower.runtime.topics.background, "soon", lambda *_: None)
         watch = follower.topic("t").watch("own", after=0)
         await leader.topic("t").purge()

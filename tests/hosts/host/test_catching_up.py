@@ -50,8 +50,8 @@ async def test_a_lock_is_kept_only_while_the_host_is_catching_up(obstacle, monke
         disk_of(cluster, distant).hung = obstacle == "hung disk"
         await wait(10)
         disk_of(cluster, distant).hung = False
-        assert distant.group.stalled
-        assert lock.lost == (leader.machine.lock("held") is None) == bool(obstacle)
+        assert distant.runtime.group.stalled
+        assert lock.lost == (leader.runtime.group.machine.lock("held") is None) == bool(obstacle)
 
 
 @pytest.mark.parametrize("is_injected", [False, True])
@@ -65,7 +65,7 @@ async def test_a_grant_that_the_host_cannot_see_yet_expires(is_injected, monkeyp
             await wait(1)
             await write_backlog(leader, 20)
         await wait(16)
-        assert (leader.machine.lock("wanted") is not None) == is_injected
+        assert (leader.runtime.group.machine.lock("wanted") is not None) == is_injected
         waiter.cancel()
         await asyncio.gather(waiter, return_exceptions=True)
 

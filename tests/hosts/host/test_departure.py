@@ -154,7 +154,7 @@ async def test_no_agent_starts_on_a_leaving_host(how):
         await wait(0.1)
         names = [f"reports {number}" for number in range(6)]
         await asyncio.gather(*(asked.agents.start(Reports, name) for name in names))
-        assert host.id not in {asked.machine.agent(name).host for name in names}
+        assert host.id not in {asked.runtime.group.machine.agent(name).host for name in names}
         await leaving
 
 

@@ -72,7 +72,7 @@ async def test_a_host_with_an_empty_folder_is_readmitted() -> None:
         again = await cluster.restart(lost.id)
         await again.ready()
         assert await again.kv.get("kept") == 1
-        folder = again.driver.journal.folder_id
+        folder = again.runtime.raft.journal.folder_id
         assert not before.names(lost.id, folder)
         await until(lambda: leader.configuration.names(lost.id, folder))
         assert leader.configuration.is_voter(lost.id)

@@ -28,17 +28,19 @@ async def fill_links(source_role: str) -> tuple[bool, bool]:
         term = leader.runtime.raft.node.term
         source = leader if source_role == "leader" else follower
         uploads = []
-        for peer in source.mesh.peers:
+        for peer in source.runtime.mesh.peers:
             network.links[source.id, peer].fault.bytes_per_s = BYTES_PER_S
-            target = cluster.hosts[peer].group.requests
+            target = cluster.hosts[peer].runtime.group.requests
             target.handle("sink", lambda peer, args, reply: reply(None))
-            uploads.append(source.group.requests.ask_nowait(peer, "sink", [bytes(4_000_000)], 20))
-            uploads.append(source.group.requests.ask_nowait(peer, "sink", [], 20))
+            uploads.append(
+                source.runtime.group.requests.ask_nowait(peer, "sink", [bytes(4_000_000)], 20)
+            )
+            uploads.append(source.runtime.group.requests.ask_nowait(peer, "sink", [], 20))
 
         await asyncio.gather(*uploads)  # a renewal that overtook them has not displaced them
         await asyncio.sleep(1)  # tidy-ok: virtual time
-        same_term = leader.runtime.raft.node.term == term and leader.group.leads
-        return same_term, leader.group.machine.lease(lease.id) is not None
+        same_term = leader.runtime.raft.node.term == term and leader.runtime.group.leads
+        return same_term, leader.runtime.group.machine.lease(lease.id) is not None
 
 
 @pytest.fixture(autouse=True)
@@ -86,7 +88,7 @@ async def test_queued_commands_are_sent_once(
         follower = next(host for host in cluster.hosts.values() if host is not leader)
         await follower.kv.put("session", True)
         if not sees_backlog:
-            follower.group.submitter.proposer.has_backlog = lambda leader: False
+            follower.runtime.group.submitter.proposer.has_backlog = lambda leader: False
         link = network.links[follower.id, leader.id]
         link.fault.bytes_per_s, before = BYTES_PER_S, link.bytes
         await asyncio.gather(*(follower.kv.put(f"k{n}", bytes(900_000)) for n in range(3)))

@@ -30,7 +30,7 @@ async def test_a_lock_has_a_growing_token_and_waits_its_turn(harness: HostCluste
     await asyncio.gather(*(work(host) for host in (a, b, c, a, b)))
     assert len(set(tokens)) == 5 and tokens == sorted(tokens)
     await a.ready()
-    assert a.machine.lock("rebuild") is None
+    assert a.runtime.group.machine.lock("rebuild") is None
 
 
 async def test_a_lock_that_is_held_refuses_or_times_out(harness: HostCluster) -> None:
@@ -59,9 +59,9 @@ async def test_the_body_is_cancelled_when_the_lease_is_taken_away(harness: HostC
 
     holder = asyncio.ensure_future(hold())
     await entered.wait()
-    record = b.machine.lock("fragile") or a.machine.lock("fragile")
+    record = b.runtime.group.machine.lock("fragile") or a.runtime.group.machine.lock("fragile")
     assert record is not None
-    await b.group.propose(quorate.core.machine.commands.lease_revoke(record.lease), 16, 2)
+    await b.runtime.group.propose(quorate.core.machine.commands.lease_revoke(record.lease), 16, 2)
     with pytest.raises(LockLost, match="fragile"):
         await holder
     async with b.lock("fragile", timeout=5) as next_one:
@@ -104,7 +104,7 @@ async def test_elections_have_one_leader_with_a_growing_term(harness: HostCluste
         await leadership.proclaim({"at": "a", "load": 1})
         assert (await anext(watching)).value == {"at": "a", "load": 1}
         standing = asyncio.ensure_future(campaign(b))
-        while not (a.machine.election("cron") or _none()).candidates:
+        while not (a.runtime.group.machine.election("cron") or _none()).candidates:
             await changed(a, "election")
         await leadership.resign()
         term = await standing
@@ -130,7 +130,7 @@ async def test_a_short_lease_is_kept_alive_by_its_holder_and_expires_without_it(
 ) -> None:
     a, b, _ = hosts(harness)
     lease = await a.leases.grant(0.6)
-    granted = a.machine.lease(lease.id)
+    granted = a.runtime.group.machine.lease(lease.id)
     lost: list[str] = []
     lease.when_lost(lost.append)
     for _ in range(3):  # three times the lease's own time
@@ -140,9 +140,9 @@ async def test_a_short_lease_is_kept_alive_by_its_holder_and_expires_without_it(
                 a.lock(f"never:{lease.id}", timeout=0.6),
             ):
                 raise AssertionError("two holders")
-    assert not lost and b.machine.lease(lease.id) == granted
+    assert not lost and b.runtime.group.machine.lease(lease.id) == granted
     await a.leases.stop()  # the holder is stuck: nobody renews
     a.leases._stopped = False
-    while b.machine.lease(lease.id) is not None:
+    while b.runtime.group.machine.lease(lease.id) is not None:
         await changed(b, "lease")
     assert lost

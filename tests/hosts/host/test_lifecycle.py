@@ -108,7 +108,7 @@ async def test_the_death_of_the_leader_loses_and_doubles_nothing() -> None:
             assert {row.version for row in rows} == {1}, "applied once each"
         back = await cluster.restart(leader.id)
         await back.ready()
-        assert kv_count(back.machine) == sum(map(len, acked))
+        assert kv_count(back.runtime.group.machine) == sum(map(len, acked))
 
 
 @pytest.mark.runner(run=run_scenario)
@@ -156,7 +156,7 @@ async def test_a_host_whose_state_differs_leaves_service_and_the_others_go_on() 
     async with VirtualCluster.local(3, digest_interval_s=0.05, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
         await a.kv.put("k", 1)
-        a.machine._digest.value = b"\xff" * 16
+        a.runtime.group.machine._digest.value = b"\xff" * 16
         await b.kv.put("k", 2)
         failure = await asyncio.wait_for(a.wait_stopped(), 5)
         assert isinstance(failure, InvariantBroken)
@@ -179,7 +179,7 @@ def test_a_fatal_error_stops_the_host_and_reaches_all_callers() -> None:
         await waiting
         pending = asyncio.ensure_future(anext(host.kv.watch("x")))
         await asyncio.sleep(0)
-        host.driver._fail(StorageFailed("the disk is gone"))
+        host.runtime.raft._fail(StorageFailed("the disk is gone"))
         failure = await host.wait_stopped()
         assert isinstance(failure, StorageFailed)
         with pytest.raises(StorageFailed):
@@ -204,7 +204,10 @@ async def test_calls_that_wait_end_when_the_host_stops() -> None:
         await asyncio.sleep(0)
         async with cluster.hosts["b"].lock("l", ttl=5):
             line = asyncio.ensure_future(a.lock("l", ttl=5, timeout=60).__aenter__())
-            while not (a.machine.lock("l") or cluster.hosts["b"].machine.lock("l")).waiters:  # type: ignore[union-attr]
+            while not (
+                a.runtime.group.machine.lock("l")
+                or cluster.hosts["b"].runtime.group.machine.lock("l")
+            ).waiters:  # type: ignore[union-attr]
                 await changed(a, "lock")
             await cluster.stop_host("a")
             with pytest.raises(Stopped):
@@ -226,7 +229,9 @@ async def test_members_are_replaced_and_refusals_say_why() -> None:
         new = await cluster.restart(
             "d", join=True, listen=address, peers={**cluster.peers, "d": address}
         )
-        victim = next(h for h in cluster.hosts.values() if h.id in "bc" and not h.group.leads)
+        victim = next(
+            h for h in cluster.hosts.values() if h.id in "bc" and not h.runtime.group.leads
+        )
         member = await a.members.replace(victim.id, "d", address)
         assert (member.id, member.role) == ("d", "voter")
         await new.ready()

@@ -127,7 +127,7 @@ def test_a_call_awaited_on_another_loop_is_refused_without_effect(there: Thread)
 
     async def revision() -> int:
         await host.kv.get("kept")
-        return host.machine.revision
+        return host.runtime.group.machine.revision
 
     before = there.run(revision())
     for what, call in {**REFUSED, "lease.revoke": lambda _: lease.revoke()}.items():

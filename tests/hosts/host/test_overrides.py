@@ -46,7 +46,7 @@ async def test_a_restarted_host_never_publishes_overridden_settings(
     assert (row["draining"], row["labels"]["zone"], row["capacity"]["gpu"]) == (True, "file", 9)
     await host.agents.undrain()
     assert not row_of(host, "a")["draining"]
-    assert host_overrides.read(host.group, "a") == {}
+    assert host_overrides.read(host.runtime.group, "a") == {}
 
 
 @pytest.mark.parametrize("count", [3, 5])
@@ -92,16 +92,21 @@ async def test_a_member_that_is_added_again_has_no_overrides(cluster, /, remover
 async def test_a_host_stores_what_an_earlier_release_asks_of_it(cluster, /):
     host = cluster.hosts["a"]
     await serve(*cluster.hosts.values())
-    await host.group.requests.ask("b", peer_requests.SETTINGS, [{"labels": {"zone": "eu"}}, 900], 1)
-    await host.group.requests.ask("b", peer_requests.DRAIN, [900], 1)
+    await host.runtime.group.requests.ask(
+        "b", peer_requests.SETTINGS, [{"labels": {"zone": "eu"}}, 900], 1
+    )
+    await host.runtime.group.requests.ask("b", peer_requests.DRAIN, [900], 1)
     await pause(1)
-    assert host_overrides.read(host.group, "b") == {"draining": True, "labels": {"zone": "eu"}}
+    assert host_overrides.read(host.runtime.group, "b") == {
+        "draining": True,
+        "labels": {"zone": "eu"},
+    }
 
 
 async def test_a_host_follows_an_override_that_nobody_announces(cluster, /):
     host = cluster.hosts["a"]
     await serve(*cluster.hosts.values())
-    await host_overrides.store(host.group, "b", {"draining": True}, 5)
+    await host_overrides.store(host.runtime.group, "b", {"draining": True}, 5)
     await pause(1)
     assert row_of(host, "b")["draining"]
 
@@ -113,22 +118,22 @@ async def test_a_setting_that_could_not_be_published_is_not_stored(cluster, /):
         await host.agents.set_labels({"zone": "x" * (2 << 20)})
     with pytest.raises(quorate.UsageError, match="nan"):
         await host.agents.set_capacity({"gpu": float("nan")})
-    assert host_overrides.read(host.group, "a") == {}
+    assert host_overrides.read(host.runtime.group, "a") == {}
 
 
 async def test_a_running_host_of_an_earlier_release_cannot_be_reset(cluster, /, monkeypatch):
     host = cluster.hosts["a"]
     await serve(*cluster.hosts.values())
-    monkeypatch.setattr(host.group.versions, "release_of", lambda peer: OLD_RELEASE)
+    monkeypatch.setattr(host.runtime.group.versions, "release_of", lambda peer: OLD_RELEASE)
     await host.agents.set_labels({"zone": "eu"}, "b")
     await host.agents.undrain("b")
     with pytest.raises(quorate.UsageError, match="earlier release"):
         await host.agents.reset_host("b")
-    assert host_overrides.read(host.group, "b") == {"labels": {"zone": "eu"}}
+    assert host_overrides.read(host.runtime.group, "b") == {"labels": {"zone": "eu"}}
     await cluster.stop_host("b")
     await pause(3)
     await host.agents.reset_host("b")
-    assert host_overrides.read(host.group, "b") == {}
+    assert host_overrides.read(host.runtime.group, "b") == {}
 
 
 @pytest.mark.parametrize(
@@ -138,7 +143,7 @@ async def test_a_running_host_of_an_earlier_release_cannot_be_reset(cluster, /, 
 async def test_a_request_whose_deadline_has_passed_is_not_a_usage_error(cluster, /, method, args):
     await serve(*cluster.hosts.values())
     with pytest.raises(quorate.Unavailable):
-        await cluster.hosts["a"].group.requests.ask("b", method, args, 1)
+        await cluster.hosts["a"].runtime.group.requests.ask("b", method, args, 1)
 
 
 async def test_health_warns_while_every_host_is_drained(cluster, /):

@@ -56,5 +56,8 @@ async def test_a_cut_off_leader_answers_honestly_and_the_others_go_on() -> None:
         else:
             assert record.value == "after"
         assert record.version in (2, 3)
-        digests = {host.machine.digest_at(old.machine.applied_index) for host in others}
+        digests = {
+            host.runtime.group.machine.digest_at(old.runtime.group.machine.applied_index)
+            for host in others
+        }
         assert len(digests - {None}) <= 1

@@ -105,7 +105,7 @@ async def test_a_host_that_was_down_learns_of_its_removal_in_the_handshake():
         member = cluster.hosts["a"]
         await cluster.kill("c")
         await member.members.remove("c", timeout=30, retry=5)
-        while any("c" in host.mesh.peers for host in cluster.hosts.values()):
+        while any("c" in host.runtime.mesh.peers for host in cluster.hosts.values()):
             await pause(0.1)
         removed = await cluster.restart("c")
         while removed.status()["role"] != "removed":
@@ -119,7 +119,7 @@ async def test_a_planned_removal_causes_no_warning_from_the_links(caplog):
     async with quorate.Cluster.local(3, **FAST) as cluster:
         removed = cluster.hosts["c"]
         await cluster.hosts["a"].members.remove("c")
-        while not removed.mesh.is_removed:
+        while not removed.runtime.mesh.is_removed:
             await pause(0.05)
         await pause(0.5)
         assert not [record for record in caplog.records if "removed" in record.getMessage()]

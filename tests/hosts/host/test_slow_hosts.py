@@ -280,7 +280,7 @@ async def test_hosts_that_have_recovered_take_agents_soon_if_no_other_host_can()
         await wait(3)
         disk_of(cluster, followers[0]).hung = False
         await wait(0.5)
-        assert all(host.group.stalled for host in followers)
+        assert all(host.runtime.group.stalled for host in followers)
         await cluster.kill(leader)
         await wait(1)
         assert await counter.options(timeout=6).add()
@@ -392,7 +392,7 @@ async def test_short_disruptions_stall_a_host_only_if_the_others_have_none(fault
                     for link in network.of(machine.id):
                         network.cut(link, notice_s=0.001)
             await wait(1.5)
-            stalled.update(host.id for host in hosts if host.group.stalled)
+            stalled.update(host.id for host in hosts if host.runtime.group.stalled)
         assert stalled == (set() if everywhere else {follower.id})
 
 
@@ -402,10 +402,10 @@ async def hosts_stalled_by(fault, *, everywhere=False, **settings):
         network = cluster.world.network
         links = list(network.links.values()) if everywhere else network.of(follower.id)
         await fault(network, links)
-        stalled = [host for host in cluster.hosts.values() if host.group.stalled]
+        stalled = [host for host in cluster.hosts.values() if host.runtime.group.stalled]
         network.heal()
         await wait(15)
-        assert not any(host.group.stalled for host in cluster.hosts.values())
+        assert not any(host.runtime.group.stalled for host in cluster.hosts.values())
         return ["faulty" if host is follower else "healthy" for host in stalled]
 
 

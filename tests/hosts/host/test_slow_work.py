@@ -108,7 +108,7 @@ async def test_a_job_whose_ttl_is_shorter_than_a_sync_keeps_its_worker(sync_s):
         for host in cluster.hosts.values():
             set_sync_time(cluster, host, sync_s * (1.3 if host is follower else 1))
         await wait(60)
-        assert leader.group.machine.jobs.get("mail", queued.id)[0].failures == 0
+        assert leader.runtime.group.machine.jobs.get("mail", queued.id)[0].failures == 0
         await cancel([worker])
 
 
@@ -120,7 +120,7 @@ async def test_the_job_of_a_dead_worker_expires_while_all_disks_are_slow():
         for host in cluster.hosts.values():
             set_sync_time(cluster, host, 10.0)
         await wait(70)
-        assert leader.group.machine.jobs.get("mail", queued.id)[0].deaths == 1
+        assert leader.runtime.group.machine.jobs.get("mail", queued.id)[0].deaths == 1
 
 
 @pytest.mark.parametrize("joins_after_fault", [False, True])
@@ -153,7 +153,7 @@ async def test_consumers_on_a_stalled_host_take_no_messages_until_it_has_recover
         await wait(1)
         set_sync_time(cluster, follower, 1.0)
         await wait(10)
-        assert follower.group.stalled
+        assert follower.runtime.group.stalled
         for number in range(20):
             await leader.topic("orders").publish("new", number)
             await wait(0.5)
@@ -175,7 +175,7 @@ async def test_a_stalled_host_still_claims_messages_for_another_process():
         await leader.topic("orders").publish("new", 0)
         set_sync_time(cluster, follower, 1.0)
         await wait(10)
-        assert follower.group.stalled
+        assert follower.runtime.group.stalled
         topics = follower.runtime.topics
         state = {"lease": lease.id, "asking": 1, "first": 0}
         with topics.delegated(ConsumerGroupId("orders", "g", "*"), state) as share:

@@ -97,7 +97,7 @@ async def failures_after_a_restart(count: int) -> dict[str, BaseException]:
         await prepare(cluster)
         host = await cluster.restart("c")
         host.agents.register(Splitting)
-        assert host.stores.cut_off()
+        assert host.runtime.stores.cut_off()
         calls = calls_of(host)
         results = await asyncio.gather(*(call() for call in calls.values()), return_exceptions=True)
     outcomes = zip(calls, results, strict=True)
@@ -165,7 +165,7 @@ async def test_a_host_that_is_cut_off_just_after_its_start_refuses_at_once() -> 
         host = await cluster.restart("c")
         await host.ready()
         cut(host, [cluster.hosts["a"], cluster.hosts["b"]])
-        await until(host, host.stores.cut_off)
+        await until(host, host.runtime.stores.cut_off)
         await assert_refuses_at_once(host)
 
 

@@ -101,7 +101,7 @@ async def test_health_reports_a_state_that_has_lost_its_version(cluster, /):
     await pause(3)
     leader = await cluster.leader()
     damaged = next(host for host in cluster.hosts.values() if host is not leader)
-    damaged.machine._time.log_version = 0
+    damaged.runtime.group.machine._time.log_version = 0
     problems = (await leader.health()).problems
     assert [(one.kind, one.hosts) for one in problems] == [("damaged", (damaged.id,))]
 

@@ -36,7 +36,7 @@ async def test_a_new_leader_and_a_quorum_that_goes_and_comes_back(caplog):
         assert {record.levelname for record in caplog.records} == {"INFO"}
         await cluster.kill(old)
         new = await cluster.leader()
-        sentence = f"host {new.id}: this host is the leader in term {new.group.term}"
+        sentence = f"host {new.id}: this host is the leader in term {new.runtime.group.term}"
         assert caplog.messages.count(sentence) == 1
         lease = await new.leases.grant(2)
         await (await new.leases.grant(2)).revoke()
@@ -73,7 +73,7 @@ async def test_a_full_disk_a_snapshot_and_members():
             await leader.kv.put("k", 1)
             await pause(4)
         assert logged(other, "disk", "kind") == ["disk.full", "disk.freed"]
-        leader.driver.compact()
+        leader.runtime.raft.compact()
         await pause(2)
         async with cluster.make("d", join=True, listen="d:1") as new:
             await leader.members.add("d", "d:1", timeout=20)
@@ -91,8 +91,8 @@ async def test_a_persistent_problem_is_logged_once_and_a_flood_is_counted():
     async with VirtualCluster.local(1) as cluster:
         host = cluster.hosts["a"]
         for n in range(50):
-            host.stores.on_problem(f"a clock is {n}.5 s ahead")
-            host.stores.on_problem(f"agent 'x{n}' broke")
+            host.runtime.stores.on_problem(f"a clock is {n}.5 s ahead")
+            host.runtime.stores.on_problem(f"agent 'x{n}' broke")
         assert len(logged(host, "problem")) == FAMILY_EVENTS_MAX
         await pause(WINDOW_S + 1)
         assert sum("a clock" in text for text in logged(host)) == 1
@@ -120,12 +120,12 @@ async def test_a_leader_task_that_keeps_failing_is_logged_once(monkeypatch, seco
         await host.runs.schedule("tick", one.work(), every=2)
         await host.queue("mail").put(1, delay=1, request_id="j")
         with monkeypatch.context() as patch:
-            patch.setattr(host.group, "propose", refuse)
+            patch.setattr(host.runtime.group, "propose", refuse)
             await pause(seconds)
         why = "keeps failing and will be retried: Overloaded: no room"
         what = ["the maintenance of the queues", "the start of schedule 'tick'"]
         wanted = [f"{one} {why}" for one in what * lines]
-        assert logged(host, "problem") == host.stores.problems == wanted
+        assert logged(host, "problem") == host.runtime.stores.problems == wanted
         await pause(1)
         assert await host.runs.list("tick@*")
 
@@ -153,9 +153,9 @@ async def test_calls_are_counted_with_the_time_they_took():
             "ask": one.ping,
         }
         for name, call in calls.items():
-            before, began = host.statistics()["latency"], host.group.clock.monotonic()
+            before, began = host.statistics()["latency"], host.runtime.group.clock.monotonic()
             await call()
-            after, ended = host.statistics()["latency"], host.group.clock.monotonic()
+            after, ended = host.statistics()["latency"], host.runtime.group.clock.monotonic()
             assert after[name]["calls"] - before[name]["calls"] == 1
             took_s = after[name]["sum_s"] - before[name]["sum_s"]
             assert took_s == pytest.approx(ended - began, rel=0.2)

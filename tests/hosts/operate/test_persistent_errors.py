@@ -97,7 +97,7 @@ async def test_every_host_shows_the_leaders_lasting_errors_until_they_end(monkey
         for number in range(5):
             await leader.runs.schedule(f"tick{number}", clerk.work(), every=2)
         with monkeypatch.context() as patch:
-            patch.setattr(leader.group, "propose", refuse)
+            patch.setattr(leader.runtime.group, "propose", refuse)
             await pause(30)
             for host in cluster.hosts.values():
                 health = await host.health()
@@ -130,7 +130,7 @@ async def test_a_placement_that_keeps_failing_is_shown(monkeypatch):
             texts = [one.text for one in (await leader.health()).problems]
             assert any(text.startswith("The placement of agents has been") for text in texts)
         await pause(5)
-        assert leader.group.error_log.current() == []
+        assert leader.runtime.group.error_log.current() == []
 
 
 def test_a_retry_loop_reports_until_it_ends_and_others_do_not_hide_it():
@@ -162,7 +162,7 @@ async def reloads_a_copy(host, break_):
     copy = await host.kv.follow("f/")
     await pause(1)
     break_("read")
-    host.group.group_changes += 1
+    host.runtime.group.group_changes += 1
     await host.kv.put("f/x", 2)
     await pause(60)
     copy.close()
@@ -209,11 +209,11 @@ async def test_a_loop_reports_its_lasting_error_until_it_succeeds(monkeypatch, a
         host = cluster.hosts["a"]
         with monkeypatch.context() as patch:
             task = asyncio.create_task(
-                act(host, lambda name: patch.setattr(host.group, name, refuse))
+                act(host, lambda name: patch.setattr(host.runtime.group, name, refuse))
             )
             await pause(2 * PERSISTENT_S)
-            assert what in [one["what"] for one in host.group.error_log.current()]
+            assert what in [one["what"] for one in host.runtime.group.error_log.current()]
         await pause(5)
-        assert host.group.error_log.current() == []
+        assert host.runtime.group.error_log.current() == []
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

@@ -68,13 +68,13 @@ async def test_calls_succeed_within_three_seconds_of_the_cut(broken: str, notice
             network.block(network.links[caller.id, owner.id], notice_s)
         if broken != "calls":
             network.block(network.links[owner.id, caller.id], notice_s)
-        owner.group.requests.handle("echo", lambda peer, args, reply: reply([peer, *args]))
+        owner.runtime.group.requests.handle("echo", lambda peer, args, reply: reply([peer, *args]))
         await asyncio.sleep(2.5)  # tidy-ok: virtual time
         for _ in range(10):  # also while the silent link is closed
             async with asyncio.timeout(0.5):
                 assert await recorder.recorded() == []
                 assert [n async for n in recorder.count(3)] == [0, 1, 2]
-                answer = await caller.group.requests.ask(owner.id, "echo", [1], 1.0)
+                answer = await caller.runtime.group.requests.ask(owner.id, "echo", [1], 1.0)
                 assert answer == [caller.id, 1]
             await asyncio.sleep(0.5)  # tidy-ok: virtual time
         assert caller.partition.state == "majority_side"

@@ -225,9 +225,9 @@ def test_maintenance_reports_a_lasting_error(monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(Writes, "sweep", refuse)
             await pause(12)
-        assert "of the queues" in leader.group.error_log.current()[0]["what"]
+        assert "of the queues" in leader.runtime.group.error_log.current()[0]["what"]
         await pause(1)
-        assert not leader.group.error_log.current()
+        assert not leader.runtime.group.error_log.current()
 
     scenario()
 

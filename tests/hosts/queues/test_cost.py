@@ -53,11 +53,13 @@ async def working(hosts, concurrency):
 async def test_a_job_is_two_entries_and_idle_hosts_take_turns(hosts, concurrency):
     async with working(hosts, concurrency) as (cluster, done, sent):
         leader = await cluster.leader()
-        before = leader.machine.applied_index
+        before = leader.runtime.group.machine.applied_index
         for number, host in enumerate([*cluster.hosts.values()] * 4):
             assert await (await host.queue("q").put(number)) == number
         assert sent.call_count == 2 * 4 * hosts
-        assert leader.machine.applied_index - before <= 2 * 4 * hosts + 1  # a tick of the time
+        assert (
+            leader.runtime.group.machine.applied_index - before <= 2 * 4 * hosts + 1
+        )  # a tick of the time
         assert done == dict.fromkeys(cluster.hosts, 4)
 
 

@@ -130,9 +130,12 @@ async def test_purge_removes_jobs_and_delete_also_resets_the_rules(cluster, besi
     assert list(host.statistics()["agents"]["queues"]) == ["q2"]
     with pytest.raises(quorate.JobLost):
         await running.done()
-    assert host.machine.jobs.rules("q").jobs_max == 1_000_000
+    assert host.runtime.group.machine.jobs.rules("q").jobs_max == 1_000_000
     beside(cluster.hosts["c"].queue("q").work(str))
-    assert await (await queue.put(1)) == "1" and host.machine.jobs.rules("q").jobs_max == 700
+    assert (
+        await (await queue.put(1)) == "1"
+        and host.runtime.group.machine.jobs.rules("q").jobs_max == 700
+    )
 
 
 @on_three_hosts
@@ -166,7 +169,7 @@ async def test_calls_that_share_a_command_keep_their_own_ids_and_timeouts(cluste
     queue, now = (await cluster.leader()).queue("q"), asyncio.get_running_loop().time
     await queue.put(0)
     for name, host in list(cluster.hosts.items()):
-        if not host.group.leads:
+        if not host.runtime.group.leads:
             await cluster.kill(name)
 
     async def put(name, timeout):
@@ -200,7 +203,7 @@ async def test_live_handles_restore_their_options_after_a_delete(cluster, beside
     beside(b.queue("q", key_limit=1).work(handle, concurrency=4))
     assert await most_at_once() == 1
     await c.queue("q").delete()
-    assert await most_at_once() == 1 and a.machine.jobs.rules("q").jobs_max == 50
+    assert await most_at_once() == 1 and a.runtime.group.machine.jobs.rules("q").jobs_max == 50
     await c.queue("q", key_limit=0).put(0)  # a later choice wins, even if it is the default
     await pause(1)
     assert await most_at_once() == 4

@@ -154,12 +154,13 @@ def test_a_job_that_a_transaction_finishes_is_two_entries(is_injected, monkeypat
         beside(follower.queue("q").work(finish_without_a_report, concurrency=32, grace=0))
         await (await leader.queue("q").put(0))
         await pause(1)
-        apply, commands = leader.machine._apply_batch, []
+        apply, commands = leader.runtime.group.machine._apply_batch, []
         monkeypatch.setattr(
-            type(leader.machine),
+            type(leader.runtime.group.machine),
             "_apply_batch",
             lambda machine, *args: (
-                machine is leader.machine and commands.extend(one[1] for one in args[2]),
+                machine is leader.runtime.group.machine
+                and commands.extend(one[1] for one in args[2]),
                 apply.__func__(machine, *args),
             ),
         )

@@ -99,7 +99,7 @@ async def test_a_job_that_leaves_with_a_turn(cluster, _):
 @on_three_hosts
 async def test_a_take_is_renewed_during_slow_transfers(cluster, beside):
     host, calls = cluster.hosts["a"], []
-    queue, large = host.queue("q"), host.group.large
+    queue, large = host.queue("q"), host.runtime.group.large
     job = await queue.put(blob(1))
 
     def slowly(transfer):

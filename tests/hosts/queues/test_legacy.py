@@ -90,12 +90,12 @@ async def test_work_goes_on_through_the_switch(upgrade, hosts, seed):
             while after_switch < 3:
                 value, count = f"{number}/{count}", count + 1
                 assert await (await rng.choice(everyone).queue("q").put(value)) == value
-                after_switch += first.machine.log_version >= JOBS_VERSION
+                after_switch += first.runtime.group.machine.log_version >= JOBS_VERSION
 
         await pause(0.8)
         callers = asyncio.gather(*map(call, range(6)))
         await pause(0.05)
-        assert first.machine.log_version < JOBS_VERSION
+        assert first.runtime.group.machine.log_version < JOBS_VERSION
         upgrade()
         await callers
         await taken.done()

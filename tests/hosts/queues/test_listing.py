@@ -94,7 +94,7 @@ async def test_jobs_beyond_the_limit_of_the_indexes_are_listed(monkeypatch):
 async def test_a_job_leaves_the_index_when_it_is_retried_or_purged():
     async with VirtualCluster.local(1, **FAST) as cluster:
         host = cluster.hosts["a"]
-        queue, index = host.queue("q", retry=1), host.machine.jobs._table.index
+        queue, index = host.queue("q", retry=1), host.runtime.group.machine.jobs._table.index
         for id_ in "ab":
             await queue.put(0, request_id=id_)
             await (await anext(queue.take(ttl=600))).fail("no")

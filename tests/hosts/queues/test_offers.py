@@ -254,7 +254,7 @@ def test_offers_begin_with_their_command_version(monkeypatch):
             await start_idle(beside, cluster.hosts["b"].queue("q"))
             await (await queue.put(0))
             job = await queue.put(1)
-            assert host.machine.jobs.row("q", job.id).status == status
+            assert host.runtime.group.machine.jobs.row("q", job.id).status == status
             upgrade()
             await pause(2)
 

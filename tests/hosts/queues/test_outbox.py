@@ -107,7 +107,7 @@ async def repeat_a_delivery():
     async with shop_on(3) as (_, host, home):
         with patch.object(JobOutbox, "_first", lambda *_: []):
             await home.agents.get("shop").order([1])
-            rows = home.machine.kv_range(ns=job_commands.OUTBOX)
+            rows = home.runtime.group.machine.kv_range(ns=job_commands.OUTBOX)
         assert await listed(host) == [1] and await host.queue("q").purge() == 1
         await host.runtime.queues.deliver(5, "q", [read_job(row) for row in rows])
         return await listed(host)
@@ -143,7 +143,7 @@ async def test_jobs_wait_in_the_outbox_while_the_queue_is_full(size):
         assert (first, type(cancelled), last) == ("a", quorate.NotFound, "c")
         worker.cancel()
         await asyncio.wait([worker])
-        assert not host.machine.kv_range(ns=job_commands.OUTBOX)
+        assert not host.runtime.group.machine.kv_range(ns=job_commands.OUTBOX)
 
 
 async def test_a_refused_put_leaves_the_turn_as_it_was():

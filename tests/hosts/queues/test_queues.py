@@ -82,7 +82,7 @@ async def test_a_job_that_always_fails_is_dead_lettered_and_blocks_no_other(clus
         await job.cancel()
     await pause(6)
     assert (await queue.describe()).items() >= {"failed": 0, "depth": 0}.items()
-    machine = cluster.hosts["a"].machine
+    machine = cluster.hosts["a"].runtime.group.machine
     assert not machine.jobs.rows("q", "", 1) and not machine.jobs.takes()
     assert not any(machine.kv_range(ns=ns) for ns in migration.NAMESPACES[:4])
 
@@ -186,7 +186,7 @@ async def test_a_delay_keeps_its_duration_though_a_clock_is_an_hour_ahead(cluste
     await job.fail("once")
     set_clocks(cluster, -600)
     await asyncio.wait_for(anext(queue.take()), 2)
-    assert not host.machine.kv_range(ns=migration.DELAYED, limit=1)
+    assert not host.runtime.group.machine.kv_range(ns=migration.DELAYED, limit=1)
 
 
 @on_three_hosts

@@ -26,7 +26,9 @@ def scenario(*classes, **settings):
                         host.agents.register(cls)
                         await host.agents.ready()
                 await test_body(cluster, *hosts)
-                assert not [one for h in hosts for one in h.stores.problems if "topic maint" in one]
+                assert not [
+                    one for h in hosts for one in h.runtime.stores.problems if "topic maint" in one
+                ]
 
         return lambda: run_scenario(whole())
 

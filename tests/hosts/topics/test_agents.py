@@ -75,7 +75,9 @@ async def test_the_named_agent_is_started_also_when_it_has_just_stopped(cluster,
     await publish(b.topic("orders"), [Order(0), Order(3)], "paid.bob")
     await pause(4)
     assert [await c.agents.get(f"cart:{who}").notes() for who in ("ann", "bob")] == [[1, 2], [3]]
-    assert a.statistics()["failed"]["messages_total"] and not rows.under(a.machine, rows.WANTED)
+    assert a.statistics()["failed"]["messages_total"] and not rows.under(
+        a.runtime.group.machine, rows.WANTED
+    )
 
 
 @scenario(Screen)
@@ -128,7 +130,7 @@ async def test_cluster_events_are_published_once_they_have_a_subscriber(cluster,
     await b.agents.start(Noting, "unheard", hints={"host": b.id})
     b.runtime.topics.emit("goals.missed", {})
     await pause(0.5)
-    assert not a.machine.kv_range(ns=rows.NAMESPACE)
+    assert not a.runtime.group.machine.kv_range(ns=rows.NAMESPACE)
     agents, hosts, cuts, leaders = (b.topic("quorate").watch(f"{one}*") for one in "ahpl")
     await b.agents.start(Noting, "one", hints={"host": b.id})
     await b.agents.move("one", c.id)

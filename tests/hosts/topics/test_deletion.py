@@ -14,7 +14,7 @@ from tests.hosts.topics.support import assert_compacted
 
 
 def keys(host):
-    found = host.machine.kv_range(prefix="", ns=rows.NAMESPACE)
+    found = host.runtime.group.machine.kv_range(prefix="", ns=rows.NAMESPACE)
     return [one.key for one in found if not one.key.startswith(rows.STRAND)]
 
 
@@ -129,7 +129,7 @@ async def test_a_busy_member_gets_what_is_published_after_a_delete(
         c.topic("t").watch(group="g")
     await pause(4)
     assert seen == [0, 1, 2, 3]
-    assert not rows.under(a.machine, rows.RESTART)
+    assert not rows.under(a.runtime.group.machine, rows.RESTART)
     worker.cancel()
 
 

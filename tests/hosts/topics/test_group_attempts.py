@@ -92,7 +92,7 @@ async def test_a_dead_letter_outlives_retention_and_is_retried(cluster, a, b, c)
     assert await topic.dead_letters("other") == []
     assert [await topic.retry(letter.id) for _ in range(2)] == [True, False]
     assert (await values(loop, 2), await values(other)) == (["bad"], [])
-    assert await dead(c) == [] and not rows.under(c.machine, rows.COPY)
+    assert await dead(c) == [] and not rows.under(c.runtime.group.machine, rows.COPY)
 
 
 @scenario()
@@ -107,7 +107,7 @@ async def test_the_list_is_paged_and_forgotten(cluster, a, b, c):
         found = [value for value, _ in await dead(c)]
     assert found == list(range(1010))
     await c.topic("t").forget("g")
-    assert not rows.under(c.machine, rows.COPY) and await dead(c) == []
+    assert not rows.under(c.runtime.group.machine, rows.COPY) and await dead(c) == []
 
 
 @scenario(session_lease_s=2)
@@ -126,7 +126,7 @@ async def test_cancelling_and_stopping_in_order_do_not_count(cluster, a, b, c):
         await cluster.stop_host(c)
         c = await cluster.restart(c.id)
         await pause(3)
-        claim = attempts.read_claim(*rows.under(c.machine, rows.CLAIM).values())
+        claim = attempts.read_claim(*rows.under(c.runtime.group.machine, rows.CLAIM).values())
         assert claim.attempts == 0
     last = watch(a, retry=1)
     await anext(last)
@@ -179,8 +179,8 @@ async def test_a_batch_costs_two_commits_and_mistakes_are_refused(cluster, a, b,
     await publish(a.topic("t"), range(50))
     loop = watch(b)
     await anext(loop)
-    before = b.machine.revision
-    assert len(await values(loop)) == 49 and b.machine.revision - before == 2
+    before = b.runtime.group.machine.revision
+    assert len(await values(loop)) == 49 and b.runtime.group.machine.revision - before == 2
     topic = a.topic("t")
     for said, call in {
         "pass group= too": lambda: topic.watch(retry=3),
@@ -256,5 +256,5 @@ async def test_a_retry_that_is_being_claimed_at_a_shutdown_does_not_count(
     with pytest.raises(quorate.Stopped):
         await asking
     await pause(1)
-    claim = attempts.read_claim(*rows.under(a.machine, rows.CLAIM).values())
+    claim = attempts.read_claim(*rows.under(a.runtime.group.machine, rows.CLAIM).values())
     assert (claim.lease, claim.attempts) == (0, 1)

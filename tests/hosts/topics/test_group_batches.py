@@ -42,16 +42,19 @@ async def work_until_slow(host, seen, slow_s):
 
 
 def claims(host):
-    return [attempts.read_claim(row) for row in rows.under(host.machine, rows.CLAIM).values()]
+    return [
+        attempts.read_claim(row)
+        for row in rows.under(host.runtime.group.machine, rows.CLAIM).values()
+    ]
 
 
 @scenario()
 async def test_a_backlog_takes_few_commits(cluster, a, b, c):
     await backlog(a)
-    seen, before = [], a.machine.revision
+    seen, before = [], a.runtime.group.machine.revision
     await run_for(2, watch(b).work(recorder(seen)))
     assert seen == BACKLOG and not claims(a)
-    assert a.machine.revision - before < 12
+    assert a.runtime.group.machine.revision - before < 12
 
 
 @scenario()

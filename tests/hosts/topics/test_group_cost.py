@@ -82,7 +82,7 @@ async def test_a_head_that_does_not_react_is_passed_over(cluster, a, b, c):
     async with members([c], handle):
         await publish(a.topic("t"), [0])
         await pause(1)
-        assert len(rows.under(a.machine, rows.IDLE)) == 1
+        assert len(rows.under(a.runtime.group.machine, rows.IDLE)) == 1
         cut_off(cluster, c)
         async with members([a, b], handle):
             await publish(a.topic("t"), [1])
@@ -92,7 +92,7 @@ async def test_a_head_that_does_not_react_is_passed_over(cluster, a, b, c):
             await pause(0.1)
             assert seen == [0, 1, 2]
         await pause(1)
-        assert len(rows.under(a.machine, rows.IDLE)) <= 1
+        assert len(rows.under(a.runtime.group.machine, rows.IDLE)) <= 1
 
 
 @scenario()

@@ -30,7 +30,9 @@ async def test_a_message_in_backoff_outlives_retention(cluster, a, b, c):
 
     await run_for(40, watch(b, retry=Retry(3, delay=10)).work(handle), produce())
     assert starts == {"bad": 3, "flaky": 2, "good": 1}
-    assert await dead(c) == [("bad", 3)] and len(rows.under(c.machine, rows.COPY)) == 1
+    assert (
+        await dead(c) == [("bad", 3)] and len(rows.under(c.runtime.group.machine, rows.COPY)) == 1
+    )
 
 
 @scenario(session_lease_s=2)
@@ -50,7 +52,9 @@ def test_copies_are_bounded(monkeypatch):
     async def test(cluster, a, b, c):
         await publish(a.topic("t"), range(5))
         await run_for(3, watch(b, retry=Retry(2, delay=100)).work(lambda _: 1 / 0))
-        assert [len(rows.under(a.machine, kind)) for kind in (rows.CLAIM, rows.COPY)] == [5, 2]
+        assert [
+            len(rows.under(a.runtime.group.machine, kind)) for kind in (rows.CLAIM, rows.COPY)
+        ] == [5, 2]
 
     monkeypatch.setattr(consumer_groups, "COPIED_MESSAGES_MAX", 2)
     test()
@@ -81,7 +85,7 @@ async def test_a_shutdown_waits_for_a_handler_and_then_cancels_it(
     await asyncio.gather(cluster.stop_host(b), run_for(70, watch(c, retry=1).work(handle)))
     assert isinstance(first.exception(), quorate.Stopped)
     assert events == expected
-    assert await dead(a) == [] and not rows.under(a.machine, rows.CLAIM)
+    assert await dead(a) == [] and not rows.under(a.runtime.group.machine, rows.CLAIM)
 
 
 @scenario()

@@ -26,7 +26,7 @@ async def test_no_message_is_claimed_while_a_shutdown_waits_for_jobs(cluster, a,
     await publish(a.topic("t"), ["late"])
     await pause(1)
     # The majority that is needed to hand a claim back may be stopping too.
-    assert not ending.done() and not rows.under(a.machine, rows.CLAIM)
+    assert not ending.done() and not rows.under(a.runtime.group.machine, rows.CLAIM)
     await ending
     await b.stop()
     await asyncio.gather(*tasks, return_exceptions=True)

@@ -15,7 +15,10 @@ LEVELS = ("strong", "eventual")
 
 
 def stored(host, topic):
-    return [rows.decode_stored(one[1]) for one in rows.under(host.machine, "m", topic).values()]
+    return [
+        rows.decode_stored(one[1])
+        for one in rows.under(host.runtime.group.machine, "m", topic).values()
+    ]
 
 
 @scenario()

@@ -70,7 +70,7 @@ async def test_a_minority_publishes_and_reads_and_nothing_comes_twice(cluster, a
     assert await values(there, 3) == [1, 2]
     assert await values(here) == await values(moved) == [3]
     assert here.cursor == there.cursor
-    assert await a.stores.request_handler.store(unsequenced.STORE).keys() == []
+    assert await a.runtime.stores.request_handler.store(unsequenced.STORE).keys() == []
 
 
 @scenario()
@@ -100,7 +100,7 @@ async def test_the_oldest_go_by_count_size_and_age(cluster, a, b, c):
     assert await values(c.topic("age").watch(after=0)) == [2]
     assert await values(c.topic("count").watch(after=0)) == list(range(295, 300))
     assert (await c.topic("size").info())["messages"] == 2
-    kept = rows.under(c.machine, rows.MESSAGE, "count").values()
+    kept = rows.under(c.runtime.group.machine, rows.MESSAGE, "count").values()
     assert sum(len(rows.decode_stored(data).values) for _, data in kept) == 5
 
 

@@ -212,7 +212,7 @@ async def test_reminders_and_timers_keep_what_they_were_set_with(monkeypatch):
 
     async with one_on_b(Witness) as (cluster, one):
         a = cluster.hosts["a"]
-        at = a.group.clock.wall() + 1
+        at = a.runtime.group.clock.wall() + 1
         with an_order():
             await one.later("often", every=2)
             await one.tick(every=2)
@@ -222,7 +222,7 @@ async def test_reminders_and_timers_keep_what_they_were_set_with(monkeypatch):
         await pause(7)
         assert had("often") == had("timer") == [ORDER] + [("order-7", "", "acme")] * 2
         assert had("replaced") == had("does not fit") == [NOTHING] and had("fits") == [ORDER]
-        assert len(a.machine.kv_range(ns=NAMESPACE)) == 1
+        assert len(a.runtime.group.machine.kv_range(ns=NAMESPACE)) == 1
         await a.agents.stop("one")
         await pause(6)
-        assert not a.machine.kv_range(ns=NAMESPACE)
+        assert not a.runtime.group.machine.kv_range(ns=NAMESPACE)

@@ -76,11 +76,11 @@ async def test_the_wall_clock_jumps_and_the_other_one_does_not(
 async def test_a_compaction_shortens_the_log(host: Host, /, tmp_path: Path) -> None:
     for number in range(60):
         await host.kv.put("k", number)
-    base = host.driver.journal.base_index
+    base = host.runtime.raft.journal.base_index
     answer = await host_faults.inject_fault(host, {"which": "compaction", "keep_entries": 4})
     assert answer["done"] == 1 and answer["index"] >= 60
     async with asyncio.timeout(300):
-        while host.driver.journal.base_index <= base:
+        while host.runtime.raft.journal.base_index <= base:
             await host.kv.put("k", -1)
     counters = await host_faults.inject_fault(host, {"which": "counters"})
     assert counters["base"] > base and counters["role"] == "leader"

@@ -34,8 +34,8 @@ async def test_round_after_round_nobody_is_ahead_and_nothing_is_left(a, b, c):
 
 @scenario
 async def test_more_than_enough_wait_for_the_next_round(a, b, c):
-    propose, proposed = a.group.propose, []
-    a.group.propose = lambda *given: proposed.append(given) or propose(*given)
+    propose, proposed = a.runtime.group.propose, []
+    a.runtime.group.propose = lambda *given: proposed.append(given) or propose(*given)
     waits = (host.barrier("many", 130).wait(timeout=2) for host in (a, b, c) * 44)
     ends = await asyncio.gather(*waits, return_exceptions=True)
     assert sorted(end for end in ends if type(end) is not quorate.Timeout) == list(range(130))

@@ -60,7 +60,7 @@ def true_ms(cluster):
 
 def assert_right(cluster):
     for host in cluster.hosts.values():
-        time = host.group.time
+        time = host.runtime.group.time
         assert abs(time.to_wall_ms(time.now_ms()) - true_ms(cluster)) < 200
         assert time.from_wall_ms(time.to_wall_ms(5)) == 5
 
@@ -92,8 +92,8 @@ async def test_time_keeps_its_pace_through_frequent_leader_changes(cluster, /, c
         await pause(0.1)
         assert_right(cluster)
         for name, host in cluster.hosts.items():
-            assert host.group.time.now_ms() >= seen[name]
-            seen[name] = host.group.time.now_ms()
+            assert host.runtime.group.time.now_ms() >= seen[name]
+            seen[name] = host.runtime.group.time.now_ms()
     assert true_ms(cluster) - began > 3950
 
 
@@ -164,7 +164,7 @@ async def test_a_jump_of_all_clocks_moves_the_calendar_and_no_duration(cluster, 
     for name in cluster.hosts:
         clock(cluster, name).jump(YEAR_S)
     await pause(2)
-    ahead_ms = a.group.time.to_wall_ms(a.group.time.now_ms()) - true_ms(cluster)
+    ahead_ms = a.runtime.group.time.to_wall_ms(a.runtime.group.time.now_ms()) - true_ms(cluster)
     assert abs(ahead_ms - 1000 * YEAR_S) < 200
     await restart_all(cluster, 1)
     for name in cluster.hosts:
@@ -193,9 +193,12 @@ def test_an_idle_cluster_writes_one_entry_a_minute_and_no_revision(monkeypatch):
         a = cluster.hosts["a"]
         await a.kv.put("k", 1, ttl=YEAR_S)
         await pause(10)
-        index, revision = a.machine.applied_index, a.machine.revision
+        index, revision = a.runtime.group.machine.applied_index, a.runtime.group.machine.revision
         await pause(61)
-        assert (a.machine.applied_index, a.machine.revision) == (index + 1, revision)
+        assert (a.runtime.group.machine.applied_index, a.runtime.group.machine.revision) == (
+            index + 1,
+            revision,
+        )
 
     on_own_clocks(test, 1)
 
@@ -212,10 +215,20 @@ def test_a_new_member_gets_time_and_deadlines_from_a_snapshot(monkeypatch):
         await cluster.ready()
         assert installed == ["c"]
         await (await cluster.leader()).transfer_leadership("c")
-        assert kv_deadline_ms(c.machine, "k") == kv_deadline_ms(a.machine, "k")
+        assert kv_deadline_ms(c.runtime.group.machine, "k") == kv_deadline_ms(
+            a.runtime.group.machine, "k"
+        )
         await pause(15.5)
         assert await keys(cluster) == ["other"]
-        assert len({host.machine.digest_at(a.machine.applied_index - 1) for host in (a, c)}) == 1
+        assert (
+            len(
+                {
+                    host.runtime.group.machine.digest_at(a.runtime.group.machine.applied_index - 1)
+                    for host in (a, c)
+                }
+            )
+            == 1
+        )
 
     def note(self, index):
         installed.append(self.host_id)
@@ -235,11 +248,11 @@ def test_request_ids_age_across_restarts(monkeypatch):
     async def test(cluster):
         await cluster.hosts["a"].kv.put("k", 1, request_id="r")
         for restarts in range(7):
-            assert restarts > 2 or cluster.hosts["a"].machine.requests_size_bytes
+            assert restarts > 2 or cluster.hosts["a"].runtime.group.machine.requests_size_bytes
             await pause(8)
             await restart_all(cluster, 0.1)
         await pause(2)
-        assert cluster.hosts["a"].machine.requests_size_bytes == 0
+        assert cluster.hosts["a"].runtime.group.machine.requests_size_bytes == 0
 
     on_own_clocks(test, 1)
 
@@ -260,7 +273,7 @@ def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
             await a.kv.put("leased", number, ttl=12, request_id=f"r{number}")
             with pytest.raises(quorate.CompareFailed):
                 await a.kv.cas("leased", 0, version=0, ttl=12)
-        assert [one.ttl_ms for one in a.machine.leases()].count(12_000) == 1
+        assert [one.ttl_ms for one in a.runtime.group.machine.leases()].count(12_000) == 1
         for new in (
             lambda: a.kv.put("k", 1, ttl=14 * DAY_S),
             lambda: a.kv.increment("k", ttl=5),
@@ -268,7 +281,7 @@ def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
         ):
             with pytest.raises(quorate.NotCommitted, match="needs cluster time"):
                 await new()
-        assert not a.machine.time.era
+        assert not a.runtime.group.machine.time.era
         assert_right(cluster)
         old.clear()
         await cluster.restart("c")
@@ -280,7 +293,7 @@ def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
         old.add("c")
         await cluster.restart("c")
         await pause(2)
-        assert f"commands of version {COMMAND_VERSION}" in a.group.versions.rejected["c"]
+        assert f"commands of version {COMMAND_VERSION}" in a.runtime.group.versions.rejected["c"]
 
     on_own_clocks(test, 3)
 
@@ -298,16 +311,16 @@ def test_version_6_is_recorded_when_the_last_member_is_upgraded(monkeypatch):
         if (leader := await cluster.leader()) is not a:
             await leader.transfer_leadership("a")
         await pause(3)
-        assert a.machine.time.era
-        assert not a.group.versions.may_use(6)
+        assert a.runtime.group.machine.time.era
+        assert not a.runtime.group.versions.may_use(6)
         old.clear()
         await cluster.restart("c")
         await pause(3)
-        assert all(host.group.versions.may_use(6) for host in cluster.hosts.values())
+        assert all(host.runtime.group.versions.may_use(6) for host in cluster.hosts.values())
         old.add("c")
         await cluster.restart("c")
         await pause(2)
-        assert f"commands of version {COMMAND_VERSION}" in a.group.versions.rejected["c"]
+        assert f"commands of version {COMMAND_VERSION}" in a.runtime.group.versions.rejected["c"]
 
     on_own_clocks(test, 3)
 

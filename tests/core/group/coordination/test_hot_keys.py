@@ -178,7 +178,7 @@ async def test_a_slice_that_overtakes_its_lease_is_written_again(cluster, a, b, 
 
     with patch.object(Rows, "timer", late):
         await b.limit("x", 1).take()
-    assert len(b.machine.kv_range(prefix="x", ns="quorate.limits")) == 2
+    assert len(b.runtime.group.machine.kv_range(prefix="x", ns="quorate.limits")) == 2
 
 
 @scenario()

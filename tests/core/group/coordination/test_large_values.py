@@ -31,7 +31,7 @@ def small(monkeypatch):
 
 
 def uploads(host):
-    return host.machine.statistics()["large_values"]
+    return host.runtime.group.machine.statistics()["large_values"]
 
 
 def on_hosts(story, count):
@@ -48,7 +48,7 @@ pytestmark = pytest.mark.runner(3, run=on_hosts)
 async def nothing_is_left(cluster):
     await pause(limits.UPLOAD_KEPT_MS / 1000 + 2)
     for host in cluster.hosts.values():
-        assert not uploads(host) and not host.machine._store.scan(LARGE)
+        assert not uploads(host) and not host.runtime.group.machine._store.scan(LARGE)
 
 
 @pytest.mark.parametrize("hosts", [1, 3, 5])
@@ -123,7 +123,7 @@ def test_large_values_are_refused_with_an_older_member(small, monkeypatch):
         await pause(2)
         with pytest.raises(quorate.NotCommitted, match="start or upgrade old"):
             await host.kv.put("k", big(1))
-        assert host.machine.log_version == JOBS_VERSION
+        assert host.runtime.group.machine.log_version == JOBS_VERSION
         upgrade()
         await host.kv.put("k", big(1))
 
@@ -137,7 +137,7 @@ def interrupted_upload(fault, hosts):
         old, new = big(1), big(2, 10_000)
         await writer.kv.put("k", old)
         writing = asyncio.ensure_future(writer.kv.put("k", new, retry=AGAIN, timeout=30))
-        while len(leader.machine._store.scan(LARGE)) < 30:
+        while len(leader.runtime.group.machine._store.scan(LARGE)) < 30:
             await pause(0.0005)
         assert not writing.done()
         victim = writer if fault == "writer" else leader
@@ -216,13 +216,13 @@ def test_uploads_that_never_expire_are_found(small, monkeypatch):
 async def test_32_mib_cause_no_election_and_let_other_writes_pass(cluster, _, /):
     leader = await cluster.leader()
     host = next(host for host in cluster.hosts.values() if host is not leader)
-    term, value, waits = leader.group.term, big(1, 32 << 20), []
-    writing, clock = asyncio.ensure_future(host.kv.put("k", value)), host.group.clock
+    term, value, waits = leader.runtime.group.term, big(1, 32 << 20), []
+    writing, clock = asyncio.ensure_future(host.kv.put("k", value)), host.runtime.group.clock
     while not writing.done():
         began = clock.monotonic()
         await host.kv.put("other", 1)
         waits.append(clock.monotonic() - began)
     await writing
     assert await leader.kv.get("k") == value
-    assert {host.group.term for host in cluster.hosts.values()} == {term}
+    assert {host.runtime.group.term for host in cluster.hosts.values()} == {term}
     assert max(waits) < sum(waits) / 10

@@ -52,7 +52,7 @@ async def test_a_lock_as_the_first_release_takes_it_excludes_readers(a, b):
     lease, reader = await a.leases.grant(30), b.lock("doc", shared=True, wait=False)
     async with reader:
         plain = commands.lock_acquire("doc", lease.id, b"\xff\x01" + b"\xff" * 10)
-        assert (await a.group.propose(plain, 64, None))[2][1:] == [0, 1]
+        assert (await a.runtime.group.propose(plain, 64, None))[2][1:] == [0, 1]
     with pytest.raises(quorate.Held, match="held by another"):
         await reader.acquire()
     await lease.revoke()
@@ -113,7 +113,7 @@ async def test_a_refusal_names_the_holder(a, b):
         with pytest.raises(quorate.Held, match="another: 'night job'") as held:
             await b.lock("door", wait=False).acquire()
         assert held.value.holder[:2] == ("night job", lock.token)
-        assert 0 < a.group.clock.wall() - held.value.holder.since < 1
+        assert 0 < a.runtime.group.clock.wall() - held.value.holder.since < 1
         with pytest.raises(quorate.Held, match="another: 'a'") as held:
             await b.election("boss").campaign(wait=False).__aenter__()
         assert await b.election("boss").holders() == [held.value.holder]

@@ -83,7 +83,7 @@ async def test_no_key_goes_back_and_lost_history_causes_a_reload(cluster, a, b):
         changes.take_page = one_by_one
         return changes
 
-    copy = await mirror.follow(b.group, "", read, watch)
+    copy = await mirror.follow(b.runtime.group, "", read, watch)
     await pause(1)
     assert seen == [{"1": 0, "2": 2}, *[{"1": 1, "2": 2}] * 3, {"2": 2}]
 

@@ -34,8 +34,8 @@ async def test_refreshed_and_refused_writes_leave_no_lease(cluster, a, b):
             await a.kv.cas("k", 0, version=0, ttl=1234)
         assert refused.value.present == number + 2
     assert await a.kv.get("k") == 9
-    assert [one.ttl_ms for one in a.machine.leases()].count(1_234_000) == 0
-    assert a.machine.lease(other.id)
+    assert [one.ttl_ms for one in a.runtime.group.machine.leases()].count(1_234_000) == 0
+    assert a.runtime.group.machine.lease(other.id)
 
 
 @on_three
@@ -87,7 +87,7 @@ async def test_each_put_of_a_transaction_has_its_own_ttl(cluster, a, b):
     assert [row.key for row in await a.kv.range()] == ["2", "3"]
     events = [await anext(watch) for _ in range(3)]
     assert [(event.kind, event.key) for event in events] == [("delete", key) for key in "142"]
-    assert a.machine.next_deadline_ms() is None
+    assert a.runtime.group.machine.next_deadline_ms() is None
 
 
 @on_three
@@ -97,8 +97,10 @@ async def test_an_update_keeps_the_expiry_of_a_key_that_was_created_again(cluste
         await a.kv.put("k", 1, ttl=first)
         again = a.kv.txn(Then(quorate.delete("k"), put("k", 10, ttl=second)))
         assert (await asyncio.gather(again, a.kv.increment("k")))[1] == 11
-        deadline_ms = kv_deadline_ms(a.machine, "k")
-        assert (deadline_ms and round((deadline_ms - a.group.time.now_ms()) / 1000)) == second
+        deadline_ms = kv_deadline_ms(a.runtime.group.machine, "k")
+        assert (
+            deadline_ms and round((deadline_ms - a.runtime.group.time.now_ms()) / 1000)
+        ) == second
 
 
 @on_three
@@ -115,6 +117,6 @@ async def test_writing_back_the_lease_of_a_record_keeps_its_ttl(cluster, a, b):
 @on_three
 async def test_many_keys_expire_in_bounded_batches(cluster, a, b):
     await asyncio.gather(*(a.kv.put(f"k{n}", n, ttl=2) for n in range(2 * EXPIRED_KEYS_MAX + 1)))
-    revision = a.machine.revision
+    revision = a.runtime.group.machine.revision
     await pause(2.3)
-    assert await a.kv.range() == [] and a.machine.revision == revision + 3
+    assert await a.kv.range() == [] and a.runtime.group.machine.revision == revision + 3

@@ -88,11 +88,11 @@ async def test_a_call_that_does_not_fail_writes_nothing(a):
     breaker = a.breaker("api", failures=1, on=(OSError, quorate.Unavailable))
     await call(breaker)
     await pause(0.5)
-    before = a.machine.revision
+    before = a.runtime.group.machine.revision
     for error in (None, KeyError(), asyncio.CancelledError(), quorate.BreakerOpen("another")):
         await call(breaker, error)
     await pause(0.5)
-    assert (await breaker.state(), a.machine.revision) == ("closed", before)
+    assert (await breaker.state(), a.runtime.group.machine.revision) == ("closed", before)
 
 
 @scenario

@@ -14,7 +14,11 @@ from tests.hosts.agents.runs.hosts import pause
 
 
 def stored(host):
-    return [row for ns in (LIMITS, BREAKERS) for row in host.machine.kv_range(prefix="", ns=ns)]
+    return [
+        row
+        for ns in (LIMITS, BREAKERS)
+        for row in host.runtime.group.machine.kv_range(prefix="", ns=ns)
+    ]
 
 
 async def fail(breaker):

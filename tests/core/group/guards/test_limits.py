@@ -56,10 +56,10 @@ async def test_a_cut_exceeds_nothing_and_the_majority_goes_on(cluster, a, b, c):
 
 @scenario
 async def test_takes_cost_no_write_each_and_leave_only_the_options(a):
-    before = a.machine.revision
+    before = a.runtime.group.machine.revision
     for _ in range(10_000):
         await a.limit("api", 1e6, per=5).take()
-    assert a.machine.revision - before < 40
+    assert a.runtime.group.machine.revision - before < 40
     await pause(7)
     assert len(await a.kv.namespace("quorate.limits").range()) == 1
 

@@ -22,7 +22,7 @@ def writes_of(id_, status, at_ms, *, agent="nobody", due_ms=rows.FOREVER_MS, ind
 
 async def commit(host, groups):
     for writes in rows.batches(list(groups)):
-        await host.group.propose(commands.txn([], writes), 10_000, 20)
+        await host.runtime.group.propose(commands.txn([], writes), 10_000, 20)
 
 
 class Reads:

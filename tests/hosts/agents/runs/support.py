@@ -21,7 +21,11 @@ def parts_of(id_, count):
 def owners(host):
     """Return the first part of each key that belongs to a run."""
     spaces = (rows.RUNS, *retention.PARTS)
-    return {row.key.partition("*")[0] for ns in spaces for row in host.machine.kv_rows("", ns)}
+    return {
+        row.key.partition("*")[0]
+        for ns in spaces
+        for row in host.runtime.group.machine.kv_rows("", ns)
+    }
 
 
 SIZE_BYTES = 1_050_000
@@ -44,7 +48,9 @@ def blob(seed, size_bytes=SIZE_BYTES):
 async def uploads_left(cluster, wait_s=10):
     """Return how many large values each host has, once the released ones were collected."""
     await pause(wait_s)
-    return {host.machine.statistics()["large_values"] for host in cluster.hosts.values()}
+    return {
+        host.runtime.group.machine.statistics()["large_values"] for host in cluster.hosts.values()
+    }
 
 
 class Echo(quorate.Agent):

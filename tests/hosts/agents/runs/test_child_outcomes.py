@@ -212,7 +212,7 @@ async def test_run_check_lists_another_method_and_other_arguments(seconds):
 
     async def check(host, call):
         HERE["body"] = body_of(call)
-        report = await RunCheck([Parent, Worker]).of(Snapshot(host.machine, iter(())))
+        report = await RunCheck([Parent, Worker]).of(Snapshot(host.runtime.group.machine, iter(())))
         assert not report.not_checked
         return len(report.suspended), len(report.warnings)
 

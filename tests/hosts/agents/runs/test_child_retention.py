@@ -42,7 +42,7 @@ async def children_stay_with_their_parent(count):
         await pause(RETENTION_S - ROUND_S)
         assert len(owners(host)) == count + 3
         await pause(5 * ROUND_S)
-        assert not owners(host) and not host.machine.kv_range(ns=retention.ENDED)
+        assert not owners(host) and not host.runtime.group.machine.kv_range(ns=retention.ENDED)
 
 
 @pytest.mark.parametrize("count", [1, 70])
@@ -91,7 +91,7 @@ async def test_a_deleted_child_is_not_started_again():
 
 async def test_a_run_that_retention_has_begun_to_delete_is_not_retried(monkeypatch):
     async def until_a_row_is_gone(self, command):
-        is_whole = host.machine.kv_get("r*0", retention.STEPS) is not None
+        is_whole = host.runtime.group.machine.kv_get("r*0", retention.STEPS) is not None
         return is_whole and await propose(self, command)
 
     async with running(hosts=1) as cluster:
@@ -104,7 +104,7 @@ async def test_a_run_that_retention_has_begun_to_delete_is_not_retried(monkeypat
             await host.runs.get("r").retry()
         monkeypatch.undo()
         await pause(2 * ROUND_S)
-        assert not owners(host) and not host.machine.kv_range(ns=retention.ENDED)
+        assert not owners(host) and not host.runtime.group.machine.kv_range(ns=retention.ENDED)
 
 
 def test_runs_that_reuse_each_others_ids_do_not_keep_each_other():

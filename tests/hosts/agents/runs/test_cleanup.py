@@ -19,7 +19,7 @@ class Worker(quorate.Agent):
 
 
 def expired_ms(host):
-    return host.group.time.now_ms() - int(retention.KEPT_S * 1000) - 1000
+    return host.runtime.group.time.now_ms() - int(retention.KEPT_S * 1000) - 1000
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
@@ -37,7 +37,10 @@ async def test_one_round_deletes_all_expired_runs_in_few_commands(monkeypatch, h
         at_ms = expired_ms(host)
         await commit(host, (writes_of(id_, "done", at_ms, indexed=True) for id_ in sizes))
         await pause(ROUND_S + 1)
-        assert owners(host) == {"r"} and len(host.machine.kv_range(ns=retention.ENDED)) == 1
+        assert (
+            owners(host) == {"r"}
+            and len(host.runtime.group.machine.kv_range(ns=retention.ENDED)) == 1
+        )
         assert len(proposed) < 50
 
 
@@ -56,7 +59,7 @@ async def retry_while_it_is_deleted(monkeypatch):
         await commit(host, (writes_of(f"r{n}", "failed", at_ms, indexed=True) for n in range(6)))
         await pause(ROUND_S + 1)
         assert owners(host) == {"r3"}, "the retried run stays"
-        assert sum(len(host.machine.kv_range(ns=ns)) for ns in retention.PARTS) == 5
+        assert sum(len(host.runtime.group.machine.kv_range(ns=ns)) for ns in retention.PARTS) == 5
 
 
 def test_a_run_that_is_retried_meanwhile_stays_and_the_others_go(monkeypatch):
@@ -76,7 +79,7 @@ async def test_the_runs_of_a_dead_agent_fail_in_time_among_many_others(monkeypat
 
     async with running(Worker, hosts=hosts) as cluster:
         host = await cluster.leader()
-        now_ms = host.group.time.now_ms()
+        now_ms = host.runtime.group.time.now_ms()
         for name, count in (("alive", 600), ("back", 2), ("dead", 120)):
             await host.agents.start(Worker, name)
             ids = (f"{name}{n}" for n in range(count))
@@ -102,7 +105,7 @@ async def test_the_runs_of_a_dead_agent_fail_in_time_among_many_others(monkeypat
 async def test_a_new_leader_finds_the_runs_of_agents_that_died_before():
     async with running() as cluster:
         old = await cluster.leader()
-        now_ms, names = old.group.time.now_ms(), ("a", "a b", "a+", "ab")
+        now_ms, names = old.runtime.group.time.now_ms(), ("a", "a b", "a+", "ab")
         await commit(old, (writes_of(one, "waiting", now_ms, agent=one) for one in names))
         await pause(1)
         await cluster.kill(old.id)

@@ -57,7 +57,7 @@ async def tenants(hosts=3):
                 concurrency_keys.QUEUED,
                 concurrency_keys.SLOTS,
             ):
-                assert not host.machine.kv_range(ns=namespace)
+                assert not host.runtime.group.machine.kv_range(ns=namespace)
 
 
 def begun():
@@ -168,7 +168,7 @@ async def kill_hosts(seed, hosts):
             await host.runs.start(call, key=label[0], key_limit=limits[label[0]], request_id=label)
         for _ in range(4):
             await pause(rng.uniform(0.2, 1.5))
-            leaders = [name for name, one in cluster.hosts.items() if one.group.leads]
+            leaders = [name for name, one in cluster.hosts.items() if one.runtime.group.leads]
             victim = rng.choice(leaders * hosts + names)
             await cluster.kill(victim)
             await pause(rng.uniform(0, 1.5))
@@ -227,13 +227,13 @@ async def test_a_stale_admission_changes_nothing():
         host = cluster.hosts["a"]
         host.runtime.agents.parts.admissions.stop()
         runs = [await hold(host, f"k{n}") for n in range(2)]
-        stale = concurrency_keys.admission(host.machine, "k", [])
-        assert [(await host.group.propose(stale, 1000, None))[2][1] for _ in "12"] == [1, 0]
+        stale = concurrency_keys.admission(host.runtime.group.machine, "k", [])
+        assert [(await host.runtime.group.propose(stale, 1000, None))[2][1] for _ in "12"] == [1, 0]
         for run in runs:
             await run.send("go", True)
             await run
-            await host.group.propose(
-                concurrency_keys.admission(host.machine, "k", [run.id]), 1000, None
+            await host.runtime.group.propose(
+                concurrency_keys.admission(host.runtime.group.machine, "k", [run.id]), 1000, None
             )
 
 
@@ -255,7 +255,7 @@ async def test_invalid_keys_and_limits_are_refused(monkeypatch):
         async def no_cluster_time(_):
             return None
 
-        monkeypatch.setattr(host.group, "read_time_ms", no_cluster_time)
+        monkeypatch.setattr(host.runtime.group, "read_time_ms", no_cluster_time)
         with pytest.raises(quorate.NotCommitted, match="upgrade"):
             await host.runs.start(tenant.work("k"), key="k", timeout=1)
     with pytest.raises(quorate.UsageError, match="key_limit="):

@@ -231,7 +231,7 @@ async def outage_delays_the_call(monkeypatch, form, *, in_step=False):
             len(await host.queue("q").list()),
             await stock_of(host).taken(),
             len(await host.runs.list()) - 1,
-            len(host.machine.kv_range(ns=retention.MAIL)),
+            len(host.runtime.group.machine.kv_range(ns=retention.MAIL)),
         ]
         assert sum(effects) == 1
 

@@ -59,8 +59,11 @@ def test_sorted_entries_equal_a_sorted_list(toggled, start, stop, limit):
 
 async def compare(host, rng):
     """Compare a random listing and count with what the handles of all stored runs say."""
-    await host.group.read_point("linearizable", 20)
-    stored = [host.runs.get(row.key).describe() for row in host.machine.kv_rows("", rows.RUNS)]
+    await host.runtime.group.read_point("linearizable", 20)
+    stored = [
+        host.runs.get(row.key).describe()
+        for row in host.runtime.group.machine.kv_rows("", rows.RUNS)
+    ]
     times = [None, None, *(run["started"] for run in rng.sample(stored, min(2, len(stored))))]
     agent, since, until = rng.choice(("", "", *AGENTS)), rng.choice(times), rng.choice(times)
     status, order = rng.choice(("", "", "", *rows.STATUSES)), rng.choice(("id", "newest"))
@@ -86,7 +89,7 @@ async def compare(host, rng):
 async def change_and_compare(hosts, seed):
     rng = random.Random(seed)
     async with running(hosts=hosts) as cluster:
-        began_ms = cluster.hosts["a"].group.time.now_ms()
+        began_ms = cluster.hosts["a"].runtime.group.time.now_ms()
         for turn in range(12):
             host = rng.choice(list(cluster.hosts.values()))
             for id_ in rng.sample(IDS, 12 if turn else 40):
@@ -95,7 +98,7 @@ async def change_and_compare(hosts, seed):
                 writes = writes_of(id_, status, at_ms, agent=agent)
                 if status == "deleted":
                     writes = [commands.delete(id_, rows.RUNS)]
-                elif rng.random() < 0.2 and host.machine.kv_get(id_, rows.RUNS):
+                elif rng.random() < 0.2 and host.runtime.group.machine.kv_get(id_, rows.RUNS):
                     writes = writes[1:]  # as when a run is unloaded or woken
                 await commit(host, [writes])
             for _ in range(8):
@@ -119,7 +122,7 @@ def test_an_index_that_misses_changes_is_noticed(small, monkeypatch):
 async def test_the_status_follows_the_time_in_both_directions(small, monkeypatch):
     async with running(hosts=1) as cluster:
         host = cluster.hosts["a"]
-        now_ms = host.group.time.now_ms()
+        now_ms = host.runtime.group.time.now_ms()
         await commit(
             host,
             (
@@ -132,7 +135,7 @@ async def test_the_status_follows_the_time_in_both_directions(small, monkeypatch
         assert [run.id for run in await host.runs.list(status="waiting")] == ["r0"]
         assert len(await host.runs.list(status="running")) == 10
         with monkeypatch.context() as patch:  # as in a new era
-            patch.setattr(type(host.group.time), "now_ms", lambda self: now_ms)
+            patch.setattr(type(host.runtime.group.time), "now_ms", lambda self: now_ms)
             assert len(host.runs.list(status="waiting")) == 11
 
 
@@ -162,7 +165,7 @@ async def test_the_index_is_rebuilt_after_a_snapshot(monkeypatch):
     async with running() as cluster:
         leader = await cluster.leader()
         behind = next(host for host in cluster.hosts.values() if host is not leader)
-        now_ms = leader.group.time.now_ms()
+        now_ms = leader.runtime.group.time.now_ms()
         await commit(leader, [writes_of("old", "failed", now_ms)])
         assert (await behind.runs.count())["failed"] == 1
         network = cluster.world.network
@@ -186,7 +189,7 @@ async def test_work_is_sliced_and_does_not_grow_with_the_stored_runs(monkeypatch
 
     async with running(hosts=1) as cluster:
         host = cluster.hosts["a"]
-        now_ms = host.group.time.now_ms()
+        now_ms = host.runtime.group.time.now_ms()
         await commit(host, (writes_of(f"r{n}", "done", now_ms - n) for n in range(stored)))
         await commit(host, [writes_of("x", "failed", now_ms - stored, agent="rare")])
         with counted_reads(monkeypatch) as reads:
@@ -212,7 +215,7 @@ async def test_work_is_sliced_and_does_not_grow_with_the_stored_runs(monkeypatch
 async def test_a_long_page_that_is_not_awaited_is_read_at_the_call(small, monkeypatch):
     async with running(hosts=1) as cluster:
         host = cluster.hosts["a"]
-        now_ms = host.group.time.now_ms()
+        now_ms = host.runtime.group.time.now_ms()
         await commit(host, (writes_of(f"r{n:02}", "done", now_ms) for n in range(20)))
 
         def page():
@@ -225,7 +228,7 @@ async def test_a_long_page_that_is_not_awaited_is_read_at_the_call(small, monkey
         await commit(host, [writes_of("a", "done", now_ms)])
         assert (before[0].id, (await before)[0].id) == ("r00", "a")
         with monkeypatch.context() as patch:  # as in another thread
-            patch.setattr(type(host.group.own_loop), "is_free", lambda self: False)
+            patch.setattr(type(host.runtime.group.own_loop), "is_free", lambda self: False)
             patch.delattr(RunIndex, "update")
             assert len(page()) == 15 and not host.runs.list(status="failed")
 
@@ -235,7 +238,7 @@ async def test_too_many_runs_are_listed_by_id_without_the_index(small, monkeypat
 
     async with running(hosts=1) as cluster:
         host = cluster.hosts["a"]
-        runs, now_ms = host.runs, host.group.time.now_ms()
+        runs, now_ms = host.runs, host.runtime.group.time.now_ms()
         await commit(host, (writes_of(f"r{n}", "done", now_ms) for n in range(9)))
         await commit(host, [writes_of("w", "waiting", now_ms)])
         assert (await runs.count())["done"] == 9
@@ -255,7 +258,7 @@ async def test_an_unused_index_is_dropped(monkeypatch):
         host = cluster.hosts["a"]
         await host.runs.count()
         await pause(15)
-        await commit(host, [writes_of("r", "done", host.group.time.now_ms())])
+        await commit(host, [writes_of("r", "done", host.runtime.group.time.now_ms())])
         assert not host.runtime.agents.parts.run_index._changed
         assert (await host.runs.count())["done"] == 1
 

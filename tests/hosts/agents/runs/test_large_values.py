@@ -221,7 +221,7 @@ async def call_over_slow_links():
         lease = await cluster.hosts[others[0]].leases.grant(ttl=2)
         weather = cluster.world.network.weather
         weather.delay_min_s, weather.delay_max_s, weather.spike_probability = 0.015, 0.016, 0
-        clock, term, slowest_s = asyncio.get_running_loop().time, leader.group.term, 0
+        clock, term, slowest_s = asyncio.get_running_loop().time, leader.runtime.group.term, 0
         began = clock()
 
         async def call(log, size_bytes):
@@ -237,7 +237,7 @@ async def call_over_slow_links():
                 slowest_s = max(slowest_s, clock() - before)
         await asyncio.gather(*calls)
         assert clock() - began > 6 and slowest_s < 0.5
-        assert {host.group.term for host in cluster.hosts.values()} == {term}
+        assert {host.runtime.group.term for host in cluster.hosts.values()} == {term}
         assert lease.lost == ""
         assert list(CALLS) == [4_000_000, 1]
 

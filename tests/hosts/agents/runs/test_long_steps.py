@@ -68,7 +68,9 @@ async def import_continues(interrupt):
         assert sorted(set(EVENTS), key=EVENTS.index) == ROWS
         assert len(EVENTS) <= len(ROWS) + (interrupt is move)
         assert [item async for item in run.pieces()] == ROWS
-        assert not [name for name in steps_of(host.group.machine, "p") if "progress" in name]
+        assert not [
+            name for name in steps_of(host.runtime.group.machine, "p") if "progress" in name
+        ]
 
 
 @pytest.mark.parametrize("interrupt", [kill, move, fail_an_attempt, fail_the_run])
@@ -106,9 +108,9 @@ def test_frequent_saves_share_commits():
 
     async def scenario():
         async with family(lambda *_: quorate.step("count", count)) as (_, host, run):
-            revision = host.group.machine.revision
+            revision = host.runtime.group.machine.revision
             await run
-            assert host.group.machine.revision - revision < 100
+            assert host.runtime.group.machine.revision - revision < 100
 
     run_scenario(scenario())
 

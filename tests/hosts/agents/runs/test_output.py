@@ -55,7 +55,7 @@ async def test_many_pieces_take_few_writes_and_too_many_are_refused(monkeypatch)
     monkeypatch.setattr(output, "RUN_BYTES_MAX", 200_000)
 
     async with one_on_b(Teller) as (cluster, teller):
-        machine = cluster.hosts["a"].machine
+        machine = cluster.hosts["a"].runtime.group.machine
         before = machine.revision
         assert [number async for number, _ in teller.flood(10_000, 1)] == list(range(10_000))
         assert machine.revision - before < 20

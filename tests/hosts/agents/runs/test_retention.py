@@ -17,7 +17,7 @@ from tests.hosts.deploy_check.clusters import running
 
 def is_empty(host):
     spaces = (retention.ENDED, concurrency_keys.PLACES, concurrency_keys.SLOTS)
-    return not owners(host) and not any(host.machine.kv_range(ns=ns) for ns in spaces)
+    return not owners(host) and not any(host.runtime.group.machine.kv_range(ns=ns) for ns in spaces)
 
 
 async def test_the_retention_applies_to_ended_runs_and_survives_restarts():
@@ -38,7 +38,7 @@ async def test_a_longer_retention_keeps_runs_beyond_the_default():
     async with running(hosts=1) as cluster:
         host, day_ms = cluster.hosts["a"], 86_400_000
         await host.runs.set_retention(30 * 86_400)
-        now_ms = host.group.time.now_ms()
+        now_ms = host.runtime.group.time.now_ms()
         ages = {"young": 29 * day_ms, "old": 31 * day_ms}
         ended = (writes_of(id_, "done", now_ms - ms, indexed=True) for id_, ms in ages.items())
         await commit(host, ended)
@@ -93,7 +93,9 @@ async def test_the_leader_finishes_an_interrupted_deletion_and_the_run_is_not_re
     async with running(hosts=1) as cluster:
         host, if_same, calls = cluster.hosts["a"], Run._if_same, []
         await commit(host, parts_of("r", 300))
-        await commit(host, [writes_of("r", "failed", host.group.time.now_ms(), indexed=True)])
+        await commit(
+            host, [writes_of("r", "failed", host.runtime.group.time.now_ms(), indexed=True)]
+        )
 
         async def fail_the_third(*args):
             calls.append(1)

@@ -56,7 +56,7 @@ async def reached_one_other() -> None:
         await lead(cluster, "b")
         a, c = places["a"], places["c"]
         for place in places.values():  # or an exchange tells c before the agent is there
-            maintenance: Any = place.host.stores.rebalancer.maintenance
+            maintenance: Any = place.host.runtime.stores.rebalancer.maintenance
             maintenance.work = maintenance.on_peer_up = maintenance.sync_needed = nothing
         agent = await a.open(await a.start("cart:1"))
         await both(agent, 1)

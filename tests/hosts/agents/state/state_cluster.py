@@ -57,7 +57,7 @@ class Place:
         self.host = host
         self.engine: Any = host.runtime.agents
         self.states: AgentStates = self.engine.parts.states
-        self.bindings = Bindings(host.group)
+        self.bindings = Bindings(host.runtime.group)
         self.lease = 0
 
     @property
@@ -201,21 +201,21 @@ class StateCluster:
 
 async def end_lease(by: Place, of: Place) -> None:
     """End, in the group, the lease under which a host ran agents."""
-    await by.host.group.propose(commands.lease_revoke(of.lease), 16, 10.0)
+    await by.host.runtime.group.propose(commands.lease_revoke(of.lease), 16, 10.0)
 
 
 def cut(host: Host, others: Iterable[Host]) -> None:
     """Partition in both directions, by redirecting the hosts to addresses where nothing listens."""
     nowhere = free_addresses(1)[0]
     for other in others:
-        host.mesh.set_override(other.id, nowhere)
-        other.mesh.set_override(host.id, nowhere)
+        host.runtime.mesh.set_override(other.id, nowhere)
+        other.runtime.mesh.set_override(host.id, nowhere)
 
 
 def heal(host: Host, others: Iterable[Host]) -> None:
     for other in others:
-        host.mesh.set_override(other.id, None)
-        other.mesh.set_override(host.id, None)
+        host.runtime.mesh.set_override(other.id, None)
+        other.runtime.mesh.set_override(host.id, None)
 
 
 async def until(place: Place, look: Callable[[], Any], timeout_s: float = 10.0) -> Any:

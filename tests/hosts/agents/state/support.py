@@ -8,7 +8,7 @@ from tests.hosts.agents.state.state_cluster import Agent, Place, StateCluster, u
 
 
 def strong_keys(place: Place, agent: Agent) -> list[str]:
-    machine = place.host.group.machine
+    machine = place.host.runtime.group.machine
     return [r.key for r in machine.kv_range(prefix=agent.progress.keys.prefix, ns=NAMESPACE)]
 
 

@@ -93,7 +93,7 @@ async def test_a_sweep_finds_what_nobody_cleaned(harness: StateCluster) -> None:
         await agent.place.bindings.stop(agent.holder.name)
     for host_id in "abc":
         place = harness.place(host_id)
-        machine = place.host.group.machine
+        machine = place.host.runtime.group.machine
         await until(place, lambda m=machine: m.agent(dead.holder.name) is None)
     for host_id in "abc":
         states = harness.place(host_id).states

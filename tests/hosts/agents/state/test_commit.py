@@ -219,7 +219,7 @@ async def test_marks_and_writes_are_one_commit(harness: StateCluster) -> None:
     agent = await place.open(record)
     async with agent.turn(marks=[["started"], ["remind", "tea", 10**15, 0, b""]]):
         await agent.state.put("k", 1)
-    machine = place.host.group.machine
+    machine = place.host.runtime.group.machine
     assert machine.agent(record.name).status == "placed"
     assert [one.id for one in machine.reminders(record.name)] == ["tea"]
     assert await agent.state.get("k") == 1

@@ -44,7 +44,7 @@ async def test_a_weaker_delete_frees_the_chunks_on_every_host(hosts, options):
         assert agent.state.used_bytes == 0
         await pass_time(100)
         for host in cluster.hosts.values():
-            assert host.machine.statistics()["large_values"] == 0
+            assert host.runtime.group.machine.statistics()["large_values"] == 0
         assert agent.progress.deleted == {}
 
 

@@ -78,7 +78,7 @@ async def insist(call: Any) -> Any:
 
 def kept(host: Host) -> list[str]:
     """Strong and local keys of any agent that are alive on a host."""
-    machine, replica = host.group.machine, host.stores.replica
+    machine, replica = host.runtime.group.machine, host.runtime.stores.replica
     strong = [row.key for row in machine.kv_range(ns=NAMESPACE)]
     local = [
         key

@@ -60,7 +60,7 @@ async def test_a_member_that_does_not_answer_is_gone_without_and_named() -> None
         agent = await a.open(await a.start("cart:1"))
         await agent.put("k", 1, wait_for=3)
         silent: Any = lambda peer, args, reply: None  # noqa: E731
-        places["c"].host.group.requests.handle("agent.recover", silent)
+        places["c"].host.runtime.group.requests.handle("agent.recover", silent)
         there = await take_over(agent, b)
         assert await there.state.get("k") == 1
         (report,) = b.states.reports()

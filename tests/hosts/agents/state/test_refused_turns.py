@@ -171,7 +171,7 @@ async def hide_counter(agent: Agent, value: bytes | None) -> None:
     stamp = agent.place.plane.replica.hlc.now()
     key = agent.progress.keys.full("hidden")
     command = commands.put_stamped(key, value, stamp, NAMESPACE)
-    await agent.place.host.group.propose(command, 64, 5.0)
+    await agent.place.host.runtime.group.propose(command, 64, 5.0)
 
 
 @pytest.mark.parametrize("path", PATHS)

@@ -31,7 +31,7 @@ async def host_and_counter(hosts):
 
 async def stored_results(host):
     await asyncio.sleep(1)  # tidy-ok: virtual time
-    return len(host.machine.kv_range(ns=deduplication.NAMESPACE, limit=1000))
+    return len(host.runtime.group.machine.kv_range(ns=deduplication.NAMESPACE, limit=1000))
 
 
 @pytest.mark.parametrize("hosts", [1, 2])

@@ -32,11 +32,11 @@ async def test_a_turn_is_committed_and_read_afterwards(harness: StateCluster) ->
 
 async def test_a_strong_turn_is_one_commit_of_the_group(harness: StateCluster) -> None:
     agent = await harness.agent(consistency="strong")
-    before = harness.place("a").host.group.machine.revision
+    before = harness.place("a").host.runtime.group.machine.revision
     receipt = await agent.put("k", 1)
     assert receipt.level == "strong" and receipt.index and receipt.term
     assert receipt.turn == 0, "no local update, no number"
-    assert harness.place("a").host.group.machine.revision == before + 1
+    assert harness.place("a").host.runtime.group.machine.revision == before + 1
     assert await agent.state.get("k") == 1
     entry = await agent.state.get_entry("k", level="linearizable")
     assert entry.version is not None and entry.version.seq == 1
