@@ -110,8 +110,6 @@ class Writer:
         """The last sequence in a log record."""
         self.check_caller: Callable[[], object] = lambda: None
         """Raises an error if called from the wrong event loop or thread."""
-        self.check_stored: Callable[[bytes], object] = lambda body: None
-        """Is given each encoded batch, and does not raise."""
         self.space = SpaceQuota()
         """Charged for a program's stores. Turns and topics are charged before their updates."""
         self.is_hidden: Callable[[str, str], bool] = lambda store, key: False
@@ -408,7 +406,6 @@ class Writer:
                 row[batches.FIRST] = row[batches.FIRST].brief()
         batch = batches.Batch(self.actor, self.logged, upto, stamp_max, rows)
         body = batches.encode_batch(batch)
-        self.check_stored(body)
         self.log.append_own(body, self.actor, self.logged, upto)
         self.logged = upto
 

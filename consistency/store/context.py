@@ -150,7 +150,6 @@ class StoreContext(ReplicaHooks):
         replica.progress.strong_index = lambda: self.strong.applied_index
         replica.writer.is_hidden = self.shadowed.before_write
         replica.writer.space = self.group.space
-        replica.writer.check_stored = self.group.versions.check_stored
         replica.writer.check_caller = self.group.own_loop.check
         self.placement, self.epoch = replica.placement, replica.key_owners.epoch
 
