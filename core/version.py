@@ -7,6 +7,12 @@ VERSION = "0.5.0"
 COMMAND_VERSION: Final = 11
 """The newest version of the log's commands. `core/machine/commands.py` lists the versions."""
 
+PREVIOUS_RELEASE: Final = "0.4.0"
+"""The oldest release whose hosts and clients can connect to this one."""
+
+COMMAND_VERSION_MIN: Final = 11
+"""The command version of `PREVIOUS_RELEASE`. A group is raised to it before it serves any call."""
+
 GUARDED_VERSION: Final = 8
 """From this command version on, a data folder records the version, and a release that does not
 support it refuses the folder. The releases before it all store format 1.

@@ -3,6 +3,9 @@
 A host of an older release would stop at a command that it does not know. So a version is used only
 once every member has announced that it supports it, and no operator has postponed it. The log then
 records the version permanently, and connections from older hosts are rejected.
+
+`COMMAND_VERSION_MIN` is the floor. A host below it is always rejected, and a leader raises an older
+state to it without waiting for absent members.
 """
 
 from __future__ import annotations
@@ -19,8 +22,7 @@ from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
-from quorate.core.old_releases import OLD_RELEASE
-from quorate.core.version import COMMAND_VERSION, VERSION
+from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.peer_metadata import PeerMetadata
 
 RELEASE: Final = "release"
@@ -33,9 +35,8 @@ POSTPONED_KEY: Final = "postponed"
 """Holds [the version that was postponed, the limit], so that the decision outlasts its member."""
 FINALIZED_KEY: Final = "finalized"
 """Holds the command version up to which an operator has overridden the limits."""
-NAIVE_TIME_VERSION: Final = 10
-"""The releases that support this version can read a naive datetime."""
-STORE_RETRY_S, STORE_TIMEOUT_S = 0.5, 5.0
+STORE_RETRY_S: Final = 0.5
+STORE_TIMEOUT_S: Final = 5.0
 
 
 class VersionedGroup(Protocol):
@@ -60,22 +61,22 @@ class CommandVersions:
     Attributes:
         limit: The newest version that this host lets the group switch to by itself, or None.
         peers: Returns the IDs of the other members, except initial hosts that have never arrived.
+        is_up: Returns whether a peer is connected.
         about: Returns the latest handshake fields of a peer.
         rejected: The hosts whose release cannot apply this group's log, each with the reason.
         on_rejected: Called when a host is added to `rejected`.
-        on_naive_time: Called when this host first stores a naive datetime during an upgrade.
         switched: Notified when this host learns of a switch, and when it stops.
     """
 
     def __init__(self, group: VersionedGroup) -> None:
         self._group = group
-        self._batch_version = commands.RELEASED_VERSION
+        self._batch_version = COMMAND_VERSION_MIN
         self.limit: int | None = None
         self.peers: Callable[[], Sequence[str]] = tuple[str, ...]
+        self.is_up: Callable[[str], bool] = lambda peer: False
         self.about: Callable[[str], PeerMetadata] = lambda peer: {}
         self.rejected: dict[str, str] = {}
         self.on_rejected: Callable[[], object] = tuple[str, ...]
-        self.on_naive_time: Callable[[], object] | None = None
         self.switched = AppliedSignal(asyncio.Future)
 
     # --- what the members announce ----------------------------------------------------------------
@@ -88,12 +89,16 @@ class CommandVersions:
     def release_of(self, host: str) -> str | None:
         """Return a member's release, or None if it has announced nothing to this process."""
         about = self._about(host)
-        return str(about.get(RELEASE, OLD_RELEASE)) if about else None
+        return str(about[RELEASE]) if RELEASE in about else None
 
     def supported_by(self, host: str) -> int | None:
         """Return a member's newest command version, or None as `release_of` does."""
         about = self._about(host)
         return _supported(about) if about else None
+
+    def runs_previous(self, peer: str) -> bool:
+        """Return whether a peer is connected, and runs `PREVIOUS_RELEASE`."""
+        return self.is_up(peer) and self.release_of(peer) == PREVIOUS_RELEASE
 
     def _about(self, host: str) -> PeerMetadata:
         return self.announcement() if host == self._group.host_id else self.about(host)
@@ -102,13 +107,22 @@ class CommandVersions:
         """Return why the connection of a host that announces `about` is rejected, or ""."""
         self.rejected.pop(peer, None)
         version = self._group.machine.command_version
-        if _supported(about) >= version:
+        supported = about.get(COMMANDS)
+        if type(supported) is not int or supported < COMMAND_VERSION_MIN:
+            reason = (
+                f"host {peer} runs a release before {PREVIOUS_RELEASE}, which cannot work with "
+                f"quorate {VERSION}: upgrade the whole cluster to {PREVIOUS_RELEASE} first, or "
+                f"stop all hosts and start them on {VERSION}"
+            )
+        elif supported < version:
+            reason = (
+                f"the log of this group has commands of version {version}, but the release of host "
+                f"{peer} supports only {supported}: install the release of the other hosts there, "
+                "and restart it"
+            )
+        else:
             return ""
-        reason = self.rejected[peer] = (
-            f"the log of this group has commands of version {version}, but the release of host "
-            f"{peer} supports only {_supported(about)}: install the release of the other hosts "
-            "there, and restart it"
-        )
+        self.rejected[peer] = reason
         self.on_rejected()
         return reason
 
@@ -122,10 +136,19 @@ class CommandVersions:
             return f"start or upgrade {', '.join(lacking)}"
         return "run `quorate upgrade finalize`" if self._is_postponed(version) else ""
 
+    def next_version(self) -> int:
+        """Return the newest command version that the group can switch to now, or 0."""
+        newer = range(COMMAND_VERSION, self._group.machine.command_version, -1)
+        usable = (v for v in newer if v >= COMMAND_VERSION_MIN and not self.why_not(v))
+        return next(usable, 0)
+
     def _lacking(self, version: int) -> list[str]:
         return [peer for peer in self.peers() if _supported(self.about(peer)) < version]
 
     def _is_postponed(self, version: int) -> bool:
+        # Below the floor, a postponement only protects the hosts that could still be rolled back.
+        if version == COMMAND_VERSION_MIN and not any(map(self.runs_previous, self.peers())):
+            return False
         members = (self._group.host_id, *self.peers())
         limits = [self._about(host).get(COMMANDS_MAX) for host in members]
         postponed, stored_limit = self._stored(POSTPONED_KEY) or (0, None)
@@ -144,14 +167,8 @@ class CommandVersions:
         results.raise_for(result, f"storing that the upgrade is {key}")
 
     def postpone(self, limit: int) -> None:
-        """Keep the group at or below a command version. Call this before the host connects.
-
-        The limit is lowered to what the release before this one supported on this host. Otherwise a
-        limit that is too high would cause a switch that no data folder records.
-        """
-        self.limit = limit
-        if limit < COMMAND_VERSION and (former := self._group.machine.opened_version):
-            self.limit = min(limit, max(former, commands.REQUESTS_VERSION))
+        """Keep the group at or below a command version. Call this before the host connects."""
+        self.limit = max(limit, COMMAND_VERSION_MIN)
 
     async def store_postponement(self) -> None:
         """Store this host's limit in the group, retrying until that succeeds or is too late."""
@@ -200,10 +217,7 @@ class CommandVersions:
 
     def may_use(self, version: int) -> bool:
         """Return whether the group has switched to `version`, and if so `use` it."""
-        if self._group.machine.command_version < version:
-            return False
-        self.use(version)
-        return True
+        return max(self._group.machine.command_version, COMMAND_VERSION_MIN) >= version
 
     def use(self, version: int) -> None:
         """Mark batches with at least this version from now on. All members must support it."""
@@ -211,22 +225,10 @@ class CommandVersions:
 
     def encode_batch(self, session: int, ack_low: int, batch: Sequence[commands.Command]) -> bytes:
         """Encode a batch that this host proposes."""
-        data = commands.encode_batch(session, ack_low, batch, self._batch_version)
-        self.check_stored(data)
-        return data
-
-    def check_stored(self, data: bytes) -> None:
-        """Report once that `data` has a value that the release before the upgrade cannot read."""
-        if (
-            self._group.machine.command_version < NAIVE_TIME_VERSION
-            and self.on_naive_time is not None
-            and codec.NAIVE_TIME.search(data)
-            and self.why_not(NAIVE_TIME_VERSION)  # a new group is about to switch
-        ):
-            self.on_naive_time()
-            self.on_naive_time = None
+        version = max(self._batch_version, self._group.machine.command_version)
+        return commands.encode_batch(session, ack_low, batch, version)
 
 
 def _supported(about: PeerMetadata) -> int:
-    version = about.get(COMMANDS)
-    return version if type(version) is int else commands.RELEASED_VERSION
+    """Return a member's newest command version. One that was not heard from counts as the floor."""
+    return int(about.get(COMMANDS, COMMAND_VERSION_MIN))

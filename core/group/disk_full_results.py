@@ -2,7 +2,7 @@
 
 Such a host cannot append to its log, so it cannot learn results by applying entries. A command
 keeps its session and sequence number here, so it is applied once even if another copy takes the
-normal path. A leader of the first release lacks this request and gets the command normally.
+normal path.
 """
 
 from __future__ import annotations
@@ -57,8 +57,6 @@ class RemoteResults:
             error = waiter.exception()
             if error is None:
                 self._on_answer(waiter.result(), on_refused)
-            elif isinstance(error, UsageError):
-                self.submit(batch, on_refused)
             elif isinstance(error, QuorateError) and error.outcome == "not_applied":
                 on_refused("QUEUE_FULL" if isinstance(error, Overloaded) else "NO_LEADER")
 

@@ -3,6 +3,9 @@
 It connects the parts of this package to one Raft driver and one state machine. Once the host has
 taken itself out of service (`broken`), every call fails. All calls must run on the host's event
 loop.
+
+Invariant: commands and linearizable reads wait until this host's state has reached
+`COMMAND_VERSION_MIN`. Their callers therefore need to know no earlier version.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
-from quorate.core.old_releases import OLD_RELEASE
+from quorate.core.version import COMMAND_VERSION_MIN
 
 UPKEEP_TIMEOUT_S = 5.0
 
@@ -142,6 +145,8 @@ class Group:
             leader_wait_s=self.limits.leader_wait_s,
         )
         self.reads.is_removed = self.submitter.proposer.is_removed = self.is_removed
+        self.reads.is_held = self.submitter.proposer.is_held = True
+        self._release_if_raised()
         self.requests = PeerRpc(
             host_id=self.host_id,
             send=self.send,
@@ -150,7 +155,6 @@ class Group:
             make_future=self.own_loop.create_future,
             run_id=self.rng.getrandbits(ID_BITS),
         )
-        self.requests.is_old = lambda peer: self.versions.release_of(peer) in (None, OLD_RELEASE)
         self.remote_results = RemoteResults(
             self.requests,
             self._submit,
@@ -269,7 +273,7 @@ class Group:
         return await wait_queue.wait_elected(self, name, seen)
 
     async def sync_time(self, timeout: float | None) -> None:
-        """Get the cluster time from the leader, or learn that the group has none yet.
+        """Get the cluster time from the leader.
 
         Raises:
             NotCommitted: No leader answered within `timeout`.
@@ -280,12 +284,9 @@ class Group:
             left_s = max(0.0, until - self.clock.monotonic())
             try:
                 era, ms = await self.requests.ask(self.leader or self.host_id, ASK_TIME, [], left_s)
-            except UsageError:  # the leader runs an earlier release
-                return
             except Unavailable:
                 continue
-            if era:
-                self.time.follow(era, ms)
+            self.time.follow(era, ms)
             return
         raise NotCommitted("the leader did not report the cluster time before the deadline")
 
@@ -298,22 +299,17 @@ class Group:
         if self.time.is_stale:
             await self.sync_time(timeout)
 
-    async def read_time_ms(self, timeout: float | None) -> int | None:
-        """Return the cluster time, or None if the group has none yet.
+    async def read_time_ms(self, timeout: float | None) -> int:
+        """Return the cluster time.
 
         Raises:
             NotCommitted: This host does not know the time, and no leader told it within `timeout`.
         """
         if not self.time.era:
             await self.sync_time(timeout)
-        return self.time.now_ms() if self.time.era else None
+        return self.time.now_ms()
 
-    async def ttl_start_ms(self, timeout: float | None) -> int | None:
-        """Return `read_time_ms`, for a `commands.Ttl` that is about to be proposed."""
-        now_ms = await self.read_time_ms(timeout)
-        if now_ms is not None:
-            self.versions.use(commands.TIME_VERSION)
-        return now_ms
+    ttl_start_ms = read_time_ms
 
     # --- calls to the driver ----------------------------------------------------------------------
 
@@ -373,11 +369,18 @@ class Group:
     def on_applied(self, index: int, term: int, applied: list[tuple[int, int, Any]]) -> None:
         if applied:
             self.submitter.on_applied(index, term, applied)
+            if self.reads.is_held:
+                self._release_if_raised()
             if self.remote_results.waiting:
                 self.remote_results.on_applied(index, term, applied)
             if self.subscriptions.waiting or self.subscriptions.tracked:
                 machine = self.machine
                 self.subscriptions.on_events(machine.entry_events, machine.revision)
+
+    def _release_if_raised(self) -> None:
+        if self.machine.command_version >= COMMAND_VERSION_MIN:
+            self.submitter.release()
+            self.reads.release()
 
     def on_leader(self, leader: str | None, term: int) -> None:
         self.leader, self.term, self.leads = leader, term, leader == self.host_id
@@ -389,6 +392,7 @@ class Group:
     def on_snapshot_installed(self) -> None:
         self.submitter.on_snapshot_installed()
         self.subscriptions.on_snapshot_installed()
+        self._release_if_raised()
         self.versions.switched.notify()
 
     def on_folders(self, folders: set[str]) -> None:

@@ -15,6 +15,7 @@ Invariants:
 - At most a window is in flight (`send_window.py`). Further commands wait here, each flow in order,
   until the admission rule refuses them (`core/admission.py`).
 - Nothing is sent while no leader is known, so those calls keep a definite outcome.
+- While `is_held`, only ticks are sent, because a tick raises the group's command version.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ from quorate.core.group.pending import (
 )
 from quorate.core.group.send_window import SendWindow
 from quorate.core.group.space_quota import SpaceQuota
+from quorate.core.machine.ops import TICK
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.retry import backoff_s
 
@@ -75,6 +77,8 @@ class Proposer:
     quorum_reachable: bool = True
     storage_full: bool = False
     """This host's own disk is full."""
+    is_held: bool = False
+    """Whether commands wait, because this host's state is below `COMMAND_VERSION_MIN`."""
     closed: Failure | None = None
     """Once the proposer is closed, the ending of the commands that were not sent."""
     session: Session | None = None
@@ -114,6 +118,10 @@ class Proposer:
         limits = self.limits
         if pending.size_bytes > limits.command_bytes_max:
             raise limits.too_large(pending.size_bytes)
+        if self.is_held and pending.command[0] == TICK:
+            self.counters.submitted += 1
+            self._send_next(self._open_session(), pending)
+            return []
         if self.backlog.is_standing and (
             refusal := self.backlog.admission.on_arrival(ticket_of(pending))
         ):
@@ -189,7 +197,8 @@ class Proposer:
 
         Nothing is sent without a leader or in a backoff.
         """
-        if self.leader is None or now < self.hold_until or not (self.again or self.waiting):
+        may_admit = bool(self.waiting) and not self.is_held
+        if self.leader is None or now < self.hold_until or not (self.again or may_admit):
             return [], []
         session = self._open_session()
         chosen: list[Pending] = []
@@ -197,7 +206,7 @@ class Proposer:
             chosen = [self.again[sequence] for sequence in sorted(self.again)]
             self.again.clear()
             self.counters.resent += sum(pending.sends > 0 for pending in chosen)
-        admitted, late = self._admit(session, now) if self.waiting else ([], [])
+        admitted, late = self._admit(session, now) if may_admit else ([], [])
         chosen += admitted
         for pending in chosen:
             pending.copies += 1
@@ -291,13 +300,16 @@ class Proposer:
         opening = Pending(
             self.open_command(session.id), COMMAND_OVERHEAD_BYTES, self.make_waiter(), float("inf")
         )
-        opening.sequence = session.next_sequence
-        session.next_sequence += 1
         session.opening = opening
-        self.inflight[opening.sequence] = opening
-        self.again[opening.sequence] = opening
-        self.inflight_bytes += opening.size_bytes
+        self._send_next(session, opening)
         return session
+
+    def _send_next(self, session: Session, pending: Pending) -> None:
+        """Put a command into the next batch, ahead of the waiting ones and whatever the window."""
+        pending.sequence = session.next_sequence
+        session.next_sequence += 1
+        self.inflight[pending.sequence] = self.again[pending.sequence] = pending
+        self.inflight_bytes += pending.size_bytes
 
     @property
     def ack_low(self) -> int:

@@ -70,6 +70,8 @@ class Reads:
         self._leader: str | None = None
         self._no_leader_since = self.clock.monotonic()
         self.quorum_reachable = True
+        self.is_held = False
+        """Whether reads wait, because this host's state is below `COMMAND_VERSION_MIN`."""
         self.why_no_leader: Callable[[], str | None] = lambda: None
         self.is_removed: Callable[[], bool] = lambda: False
         self.why_slow: Callable[[], str] = lambda: ""
@@ -130,6 +132,11 @@ class Reads:
             self._give_up(round_)
         self._plan_flush()
 
+    def release(self) -> None:
+        """Start a round for the reads that were held."""
+        self.is_held = False
+        self._plan_flush()
+
     def on_sweep(self, now: float) -> bool:
         for round_ in [r for r in self._rounds if now - r.started > ROUND_SILENCE_S]:
             self._give_up(round_)
@@ -154,7 +161,7 @@ class Reads:
         if not self._waiting or len(self._rounds) >= ROUNDS_MAX or self._leader is None:
             return
         now = self.clock.monotonic()
-        if now < self._hold_until:
+        if self.is_held or now < self._hold_until:
             return
         round_ = _Round(now, self._waiting)
         self._waiting = {}

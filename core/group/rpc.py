@@ -33,7 +33,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.transport import KEEPALIVE
-from quorate.core.old_releases import MALFORMED, NO_METHOD, UNSUPPORTED, from_old_host
 from quorate.core.overload_errors import (
     IS_TIMEOUT,
     TIMEOUT_REFUSALS,
@@ -45,7 +44,9 @@ from quorate.core.wire.limits import Lane
 URGENT = "urgent"
 """The field that marks a message which must not wait behind data."""
 RETRY_AFTER = "retry_after"
-"""The field that marks an error as `Overloaded`. Earlier releases ignore it."""
+"""The field that marks an error as `Overloaded`."""
+UNSUPPORTED = "unsupported"
+"""The field that marks an error as `Unsupported`."""
 HEDGE = "keepalive.hedge"
 PING, COMPARE = "leader.ping", "leader.compare"
 SURVEY, REPLACE = "leader.survey", "leader.replace"
@@ -163,8 +164,6 @@ class PeerRpc:
     """Must be different for each incarnation of this host's process."""
 
     def __post_init__(self) -> None:
-        self.is_old: Callable[[str], bool] = lambda peer: False
-        """Returns whether a peer announces no release."""
         self._handlers: dict[str, Handler] = {}
         self._asked: dict[int, _PendingRequest] = {}
         self._answering: dict[str, int] = {}
@@ -278,7 +277,7 @@ class PeerRpc:
         reply.bucket = self.deadlines.add(self.clock.monotonic() + seconds, reply)
         handler = self._handlers.get(method)
         if handler is None:
-            reply(Unsupported(f"host {self.host_id!r} {NO_METHOD} {method!r}"))
+            reply(Unsupported(f"host {self.host_id!r} has no method {method!r}"))
         elif waiting >= ANSWERING_REQUESTS_MAX:
             self._counts["refused"] += 1
             reply(
@@ -295,7 +294,7 @@ class PeerRpc:
                 reply(error)
             except (TypeError, ValueError, IndexError, KeyError) as error:
                 self._counts["malformed"] += 1
-                reply(UsageError(f"{method}: {MALFORMED} ({type(error).__name__})"))
+                reply(UsageError(f"{method}: malformed arguments ({type(error).__name__})"))
 
     def _is_new(self, peer: str, run: Any, id_: int, lane: Lane) -> bool:
         """Return False for a late duplicate or an abandoned request (hazard S2 of
@@ -374,8 +373,7 @@ class PeerRpc:
             return
         self._counts["answered"] += 1
         if message.get("error") is not None:
-            error = _error_of(message)
-            self.end(asked, from_old_host(error) if self.is_old(peer) else error)
+            self.end(asked, _error_of(message))
             return
         self._drop(asked)
         if not asked.waiter.done():

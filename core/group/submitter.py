@@ -149,6 +149,11 @@ class Submitter:
         self.proposer.on_leader(leader, self.clock.monotonic())
         self._plan_flush()
 
+    def release(self) -> None:
+        """Send the commands that were held."""
+        self.proposer.is_held = False
+        self._plan_flush()
+
     def on_snapshot_installed(self) -> None:
         """Resend all commands, because the snapshot may have skipped their entries.
 

@@ -3,7 +3,7 @@
 In each round the leader sends its time to the members, which answer with their wall clock and
 their own count. A tick goes into the log only when keys are due, when the wall clocks have moved,
 when the recorded time has become old, or when the history needs entries to shrink. A tick also
-records that the last member was upgraded.
+raises the group's command version.
 
 Invariants: a leader decides nothing before it has applied all entries of earlier terms, and it
 reports a new era only after the tick that begins it is committed.
@@ -23,9 +23,7 @@ from quorate.core.group.cluster_time import ASK_TIME
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import Reply
 from quorate.core.machine import commands, results
-from quorate.core.machine.commands import TIME_VERSION
 from quorate.core.machine.timekeeping import TimeRecord
-from quorate.core.version import COMMAND_VERSION
 
 # --------------------------------------------------------------------------------------------------
 # Decides what the voters' wall clocks say together, and how long the cluster was down.
@@ -193,7 +191,7 @@ class TimeKeeper:
             self._answer_if_known()
 
     def _answer_if_known(self) -> None:
-        if self._group.time.era or self._awaits_upgrade():
+        if self._group.time.era:
             self._answer([self._group.time.era, self._group.time.now_ms()])
 
     def _answer(self, answer: object) -> None:
@@ -201,15 +199,6 @@ class TimeKeeper:
         for replies in askers.values():
             for reply in replies:
                 reply(answer)
-
-    def _awaits_upgrade(self) -> bool:
-        return bool(self._group.versions.why_not(TIME_VERSION))
-
-    def _new_version(self) -> int:
-        """Return the newest command version that the group can switch to, or 0."""
-        group = self._group
-        newer = range(COMMAND_VERSION, max(group.machine.log_version, TIME_VERSION), -1)
-        return next((version for version in newer if not group.versions.why_not(version)), 0)
 
     # --- rounds ----------------------------------------------------------------------------------
 
@@ -226,9 +215,6 @@ class TimeKeeper:
             self._conclude(self._round)
         self._plan_round(ROUND_S, self._begin_round)
         group.timers.reschedule()  # the scheduler's clock stands still while a machine is suspended
-        if self._awaits_upgrade():
-            self._answer_if_known()
-            return
         others, voters = self._members()
         now_ms, wall_ms = self._monotonic_ms(), int(1000 * group.clock.wall())
         round_ = self._round = _Round(voters, set())
@@ -268,7 +254,7 @@ class TimeKeeper:
         if not time.era:
             if round_.counts_ms:
                 ms, continues = max(round_.counts_ms) + at_ms, True
-            elif len(walls) >= round_.quorum and not self._awaits_upgrade():
+            elif len(walls) >= round_.quorum:
                 ms, continues = resume(record, walls, round_.quorum)
             else:
                 return
@@ -282,7 +268,7 @@ class TimeKeeper:
         # Without agreeing wall clocks, a restart loses the time since the last tick.
         is_idle = wall is not None and group.applied_index == self._tick_index
         is_old = now_ms - record.ms >= (IDLE_TICK_MS if is_idle else BUSY_TICK_MS)
-        has_work = group.machine.is_trimming_events or self._new_version()
+        has_work = group.machine.is_trimming_events or group.versions.next_version()
         if is_old or offset_ms != record.wall_offset_ms or has_work:
             self._tick(record.era, now_ms, offset_ms)
         else:
@@ -319,8 +305,8 @@ class TimeKeeper:
 
     def _tick(self, era: int, ms: int, offset_ms: int | None) -> None:
         group = self._group
-        version = self._new_version()
-        group.versions.use(version or TIME_VERSION)
+        version = group.versions.next_version()
+        group.versions.use(version)
         command = commands.tick(self._term, era, ms, offset_ms, version)
         try:
             pending = group.submitter.submit_nowait(command, 32, TICK_TIMEOUT_S)

@@ -153,14 +153,6 @@ class Reporter:
         text = f"the cluster now uses command version {version}, which excludes earlier releases"
         self._tell("version.switched", text, version=version)
 
-    def on_naive_time(self) -> None:
-        text = (
-            "a datetime without a time zone was stored before the upgrade was finalized. Hosts and "
-            "clients up to release 0.2.0 cannot read that value, also after a rollback: give it a "
-            "time zone, or finish the upgrade"
-        )
-        self._tell("version.naive_datetime", text, "warning")
-
     def on_snapshot_installed(self, index: int) -> None:
         text = f"this host was far behind, and has caught up from a snapshot of entry {index}"
         self._tell("snapshot.installed", text, index=index)

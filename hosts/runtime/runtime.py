@@ -150,7 +150,7 @@ class Runtime(Hooks):
         self.group.is_paused = is_paused(self.group.machine)
         versions = self.group.versions
         versions.peers, versions.about = self._arrived_peers, self.mesh.about
-        versions.on_naive_time = self.reporter.on_naive_time
+        versions.is_up = self.mesh.is_up
         if settings.command_version_max is not None:
             versions.postpone(settings.command_version_max)
         self._tasks = TaskSet(self.own_loop, "runtime")

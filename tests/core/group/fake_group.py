@@ -22,6 +22,7 @@ from quorate.core.group.leases import Leases
 from quorate.core.group.locks import Lock
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.name_registry import Registry
+from quorate.core.group.time_keeper import TimeKeeper
 from quorate.core.machine.machine import Machine
 from quorate.core.raft.reject_reasons import Refusal
 from tests.core.machine.dict_store import DictStore
@@ -61,6 +62,7 @@ class MiniHost:
         )
         self.group.bind(self)
         self.lease_keeper = LeaseKeeper(self.group)
+        self.time_keeper = TimeKeeper(self.group, self._members)
         self.leases = Leases(self.group, session_ttl_s=5.0)
         self.claims = Claims(self.group, self.leases)
         self.kv = KV(self.group)
@@ -68,9 +70,12 @@ class MiniHost:
         self.digests = DigestExchange(
             self.group,
             send=self._send,
-            members=lambda: ([h for h in mini.hosts if h != name], tuple(mini.hosts)),
+            members=self._members,
             on_out=self.out.append,
         )
+
+    def _members(self):
+        return [name for name in self.mini.hosts if name != self.name], tuple(self.mini.hosts)
 
     def lock(self, name: str, *, ttl: float | None = None, timeout: float | None = None) -> Lock:
         return Lock(self.claims, name, ttl=ttl, timeout=timeout)
@@ -122,9 +127,11 @@ class MiniHost:
             self.lease_keeper.on_applied(changes)
             self.leases.on_gone([lease for lease, ttl_ms, _ in changes if ttl_ms == 0])
             self.digests.on_applied(index)
+            self.time_keeper.on_applied()
 
     def hear_of(self, leader: str | None) -> None:
         self.group.on_leader(leader, self.mini.term)
+        self.time_keeper.on_leader()
         self.lease_keeper.on_leader()
         self.leases.on_leader()
 
@@ -132,6 +139,7 @@ class MiniHost:
         await self.leases.stop()
         await self.claims.stop()
         self.group.stop()
+        self.time_keeper.stop()
         self.lease_keeper.stop()
         self.digests.stop()
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import OutcomeUnknown
-from quorate.core.group.disk_full_results import APPLY, RemoteResults
+from quorate.core.group.disk_full_results import RemoteResults
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 
@@ -36,11 +36,13 @@ async def version_at(host: MiniHost) -> int:
 async def test_a_write_given_to_a_host_with_a_full_disk_goes_on_elsewhere() -> None:
     async with MiniGroup() as mini:
         b = mini.hosts["b"]
+        await b.kv.get("k")
         fill_disk(b)
+        index = b.machine.applied_index
         for number in range(1, 4):
             assert (await b.kv.put("k", number)).revision == number
         assert await version_at(mini.hosts["a"]) == 3
-        assert b.machine.applied_index == 0
+        assert b.machine.applied_index == index
 
 
 @virtual
@@ -58,17 +60,6 @@ async def test_a_write_in_flight_when_the_disk_fills_up_is_applied_once() -> Non
 
 
 @virtual
-async def test_a_leader_of_the_first_release_gets_a_plain_proposal() -> None:
-    async with MiniGroup() as mini:
-        b = mini.hosts["b"]
-        del mini.hosts["a"].group.requests._handlers[APPLY]  # pyright: ignore[reportPrivateUsage]
-        fill_disk(b)
-        with pytest.raises(OutcomeUnknown):
-            await b.kv.put("k", 1, timeout=2.0)
-        assert await version_at(mini.hosts["a"]) == 1
-
-
-@virtual
 async def test_a_mutant_that_waits_only_for_the_log_is_detected() -> None:
     """Injected bug: the results are never requested."""
 
@@ -78,6 +69,7 @@ async def test_a_mutant_that_waits_only_for_the_log_is_detected() -> None:
     with pytest.MonkeyPatch.context() as injected:
         injected.setattr(RemoteResults, "send", send)
         async with MiniGroup() as mini:
+            await mini.hosts["b"].kv.get("k")
             fill_disk(mini.hosts["b"])
             with pytest.raises(OutcomeUnknown):
                 await mini.hosts["b"].kv.put("k", 1, timeout=2.0)
