@@ -1,7 +1,4 @@
-"""Keeps the members that only quorate's own layers use out of completion and `help()`.
-
-Many of them were released without a leading underscore, so they must keep their names.
-"""
+"""Keeps the members that only quorate's own layers use out of completion and `help()`."""
 
 from __future__ import annotations
 

@@ -39,7 +39,6 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from quorate.core import aliases as _aliases
 from quorate.core.version import VERSION as __version__
 
 if TYPE_CHECKING:
@@ -177,8 +176,6 @@ if TYPE_CHECKING:
     from quorate.hosts.testing.cluster import Cluster
     from quorate.hosts.topics.dead_letters import FailedMessage
     from quorate.hosts.topics.topic import Topic, TopicWatch
-
-_aliases.install()
 
 _HOMES = {
     "quorate.consistency.events.event": ("VersionConflict",),

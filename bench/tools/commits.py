@@ -104,8 +104,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--only", action="append", choices=[*STEPS, *LOADS], help="by default, both kinds of step"
     )
-    parser.add_argument("--pairs", "--runs", type=int, default=30, help="bursts per version (30)")
-    parser.add_argument("--processes", type=int, help=argparse.SUPPRESS)  # released in `step_cost`
+    parser.add_argument("--pairs", type=int, default=30, help="bursts per version (30)")
     parser.add_argument("--limit", type=float, default=1.15, help="the highest good ratio (1.15)")
     args = parser.parse_args(argv)
     if args.pairs < 2:

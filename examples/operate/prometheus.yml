@@ -7,7 +7,6 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: quorate
     scheme: https
-    params: {names: [current]}
     # Every host's certificate has the name quorate, so a target can be any name or IP address.
     tls_config: {ca_file: /keys/ca.pem, server_name: quorate}
     authorization: {credentials_file: /keys/read.token}

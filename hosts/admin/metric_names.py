@@ -1,8 +1,7 @@
 """Maps the numbers in `statistics()` to Prometheus metric names.
 
 A name is the path through the nested dictionaries, joined by underscores. Keys that identify
-instances become labels. Counters end in `_total`, and units are spelled-out base units. Release
-78b4aa7 used the plain path as the name; these former names remain available.
+instances become labels. Counters end in `_total`, and units are spelled-out base units.
 """
 
 from __future__ import annotations
@@ -28,12 +27,13 @@ THINGS: Final = {
     "quorate_wire_refused": "reason",
     "quorate_stores_stores": "store",
 }
-"""Like `LABELS`, but matched by the whole path. Former names include the instance."""
+"""Like `LABELS`, but matched by the whole path."""
 LEFT_OUT: Final = frozenset(("applied", "acked", "actor", "latency"))
 """Version vectors and actor IDs, which grow with every data folder, and the histograms."""
 UNITS: Final = {"s": ("seconds", 1), "ms": ("seconds", 0.001), "mb": ("bytes", 1 << 20)}
 
 _COUNTS: Final = {
+    "agents_placing_balancer_moved": "draining quota hot uneven",
     "raft": "turns snapshots_sent",
     "raft_state_snapshots": "exported installed received refused",
     "raft_state_store": "flushes flushed_records full",
@@ -50,31 +50,26 @@ _COUNTS: Final = {
     "wire": "accept_errors bytes_in bytes_out evicted frames_in frames_out links_connects "
     "malformed messages_in refused unsent_messages heard_bytes heard_connections heard_reads",
 }
-_MOVE_REASONS: Final = ("draining", "quota", "hot", "uneven")
-MOVES: Final = frozenset(f"quorate_agents_placing_balancer_moved_{why}" for why in _MOVE_REASONS)
-"""Former names that were released under `?names=current`, which must therefore keep them."""
-COUNTS: Final = MOVES | frozenset(
+COUNTS: Final = frozenset(
     f"quorate_{part}_{word}" for part, words in _COUNTS.items() for word in words.split()
 )
-"""Counters whose released key in `statistics()` does not end in `_total`."""
+"""Counters whose key in `statistics()` does not end in `_total`."""
 
 
-def flatten(
-    prefix: str, values: Mapping[str, Any], labels: Labels = (), things: Mapping[str, str] = THINGS
-) -> Iterator[Sample]:
+def flatten(prefix: str, values: Mapping[str, Any], labels: Labels = ()) -> Iterator[Sample]:
     """Yield every number in a nested dictionary as a sample that is named after its path."""
     for key, value in values.items():
         if key in LEFT_OUT:
             continue
         name = f"{prefix}_{re.sub(r'[^a-zA-Z0-9_]', '_', str(key))}"
-        label = LABELS.get(key) or things.get(name)
+        label = LABELS.get(key) or THINGS.get(name)
         parts: list[tuple[Labels, Any]] = [(labels, value)]
         if label and isinstance(value, Mapping):
             by_thing = cast("Mapping[str, Any]", value).items()
             parts = [((*labels, (label, str(thing))), about) for thing, about in by_thing]
         for labelled, about in parts:
             if isinstance(about, Mapping):
-                yield from flatten(name, cast("Mapping[str, Any]", about), labelled, things)
+                yield from flatten(name, cast("Mapping[str, Any]", about), labelled)
             elif isinstance(about, int | float):
                 yield name, labelled, float(about)
 
@@ -85,8 +80,3 @@ def current(statistics: Mapping[str, Any]) -> Iterator[Sample]:
         stem, _, last = name.rpartition("_")
         unit, factor = UNITS.get(last, (last, 1))
         yield f"{stem}_{unit}{'_total' if name in COUNTS else ''}", labels, value * factor
-
-
-def former(statistics: Mapping[str, Any]) -> Iterator[Sample]:
-    """Yield the samples under their plain paths. Most of these equal the current names."""
-    return flatten("quorate", statistics, things={})

@@ -2,8 +2,7 @@
 
 This is the only module that imports prometheus_client. It uses no global registry: each scrape
 reads `status()`, `statistics()` and the cluster's health. `*_total` values are counters, other
-numbers are gauges, and strings are omitted. A former name (see `metric_names.py`) is an untyped
-copy.
+numbers are gauges, and strings are omitted.
 """
 
 from __future__ import annotations
@@ -27,7 +26,6 @@ from prometheus_client.metrics_core import (
     GaugeMetricFamily,
     HistogramMetricFamily,
     Metric,
-    UnknownMetricFamily,
 )
 from prometheus_client.registry import Collector
 
@@ -41,7 +39,6 @@ from quorate.hosts.admin.responses import ok
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.cluster import status_of
 from quorate.hosts.api.fields import Empty
-from quorate.hosts.api.health import Scrape
 from quorate.hosts.health.diagnosis import CRITICAL, KINDS
 
 if TYPE_CHECKING:
@@ -49,9 +46,6 @@ if TYPE_CHECKING:
 
 COUNTS: web.AppKey[Callable[[], Mapping[str, Any]]] = web.AppKey("counts")
 """The API's own counters: connections, write requests and refusals."""
-
-SCRAPER = "X-Prometheus-Scrape-Timeout-Seconds"
-"""A scraper that sends this header may feed dashboards and alerts that use any former name."""
 
 RENDERED_QUEUES = 50
 """How many queues a scrape renders before it lets other tasks run."""
@@ -135,32 +129,28 @@ async def _statistics_of(host: Host) -> dict[str, Any]:
     return await host.runtime.queues.gather_for(host.statistics)
 
 
-async def scrape(http: web.Request, call: Call, request: Scrape) -> web.Response:
+async def scrape(http: web.Request, call: Call, request: Empty) -> web.Response:
     """Return this host's statistics in the Prometheus text format."""
-    host, names = call.host, request.names
-    if names is None and SCRAPER in http.headers:
-        names = "all"
+    host = call.host
     health = await http.app[HEALTH].samples()
     stalled = await host.survey.stalled.find() if host.status()["in_service"] else None
     if host.status()["in_service"]:
         host.runtime.disk.refresh()
     found = await _statistics_of(host)
     queues = found.get("agents", {}).pop("queues", {})
-    families = _host_families(host, {**found, "admin": http.app[COUNTS]()}, names, stalled)
+    families = _host_families(host, {**found, "admin": http.app[COUNTS]()}, stalled)
     text = generate_latest(_Collector([*families, *_families(health, host.id)]))
-    text += await _queue_exposition(queues, host.id, names)
-    return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST, "Vary": SCRAPER})
+    text += await _queue_exposition(queues, host.id)
+    return web.Response(body=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
-async def _queue_exposition(queues: Mapping[str, Any], host: str, names: str | None) -> bytes:
+async def _queue_exposition(queues: Mapping[str, Any], host: str) -> bytes:
     """Render the metrics of the queues a few at a time, keeping each family's lines together."""
     families: dict[str, list[bytes]] = {}
     rows = iter(queues.items())
     while page := dict(islice(rows, RENDERED_QUEUES)):
         await asyncio.sleep(0)
-        statistics = {"agents": {"queues": page}}
-        samples = list(metric_names.current(statistics))
-        for family in (*_families(samples, host), *_former(statistics, samples, host, names)):
+        for family in _families(metric_names.current({"agents": {"queues": page}}), host):
             text = generate_latest(_Collector([family]))
             parts = families.setdefault(family.name, [])
             parts.append(text.split(b"\n", 2)[2] if parts else text)  # HELP and TYPE come once
@@ -176,7 +166,7 @@ class _Collector(Collector):
 
 
 def _host_families(
-    host: Host, statistics: Mapping[str, Any], names: str | None, stalled: Mapping[str, Any] | None
+    host: Host, statistics: Mapping[str, Any], stalled: Mapping[str, Any] | None
 ) -> Iterable[Metric]:
     methods = statistics.get("agents", {}).get("methods", ())
     samples = [*_status_samples(status_of(host)), *metric_names.current(statistics)]
@@ -194,19 +184,6 @@ def _host_families(
         rows = {(host.id, row["kind"], row["method"]): row for row in methods}
         yield _histogram("method", ("host", "class", "method"), rows)
     yield from ProcessCollector(registry=None).collect()
-    yield from _former(statistics, samples, host.id, names)
-
-
-def _former(
-    statistics: Mapping[str, Any], samples: Iterable[Sample], host: str, names: str | None
-) -> list[Metric]:
-    """Return the families under former names that `names` asks for and `samples` lacks."""
-    there = {name for name, _, _ in samples}
-    former = [one for one in metric_names.former(statistics) if one[0] not in there]
-    if names != "all":
-        wanted = metric_names.MOVES if names == "current" else metric_names.COUNTS
-        former = [one for one in former if one[0] in wanted]
-    return _families(former, host, former=True)
 
 
 def _histogram(what: str, labels: tuple[str, ...], rows: Mapping[Any, Any]) -> Metric:
@@ -247,7 +224,7 @@ def _status_samples(status: Mapping[str, Any]) -> Iterator[Sample]:
             yield "quorate_member_lag_entries", (("member", member["id"]),), float(member["lag"])
 
 
-def _families(samples: Iterable[Sample], host: str, *, former: bool = False) -> list[Metric]:
+def _families(samples: Iterable[Sample], host: str) -> list[Metric]:
     """Group samples into metric families and add the `host` label. The first duplicate wins."""
     gathered: dict[str, Metric] = {}
     seen: set[tuple[str, Labels]] = set()
@@ -260,8 +237,6 @@ def _families(samples: Iterable[Sample], host: str, *, former: bool = False) -> 
         if family is None:
             kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
             text = help_texts().get(name) or name.replace("_", " ")
-            if former:
-                kind, text = UnknownMetricFamily, "A former name, kept for existing dashboards"
             family = gathered[name] = kind(name, text, labels=names)
         cast("GaugeMetricFamily", family).add_metric([host, *(text for _, text in labels)], value)
     return list(gathered.values())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Any, Literal
 
 from msgspec import Struct
 
@@ -108,13 +108,6 @@ async def health(call: Call, request: Empty) -> dict[str, Any]:
     return await call.host.survey.health(call.timeout)
 
 
-class Scrape(Struct):
-    names: Annotated[
-        Literal["current", "all"] | None,
-        "current: omit the former metric names; all: include all of them",
-    ] = None
-
-
 metrics = Operation(
     "health.metrics",
     "GET /metrics",
@@ -124,7 +117,6 @@ metrics = Operation(
     """,
     missing={"python": SCRAPE, "client": SCRAPE, "command": SCRAPE},
     http="metrics:scrape",
-    request=Scrape,
     content_type="text/plain",
     tag="metrics",
     strict=False,

@@ -19,27 +19,22 @@ from pathlib import Path
 from typing import Any, cast
 
 from quorate.core.errors import ConfigError
-from quorate.core.machine.commands import COMMAND_VERSION, RELEASED_VERSION
 from quorate.core.public_api import PublicApi
+from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
 from quorate.hosts.settings.text_files import read_toml, token_lines
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path, refuse_credentials
 
 LEASE_S_MIN = 0.5
+COMMAND_VERSIONS = range(3, COMMAND_VERSION + 1)
+"""Those of all releases: a value that an upgrade left behind must not stop a host from starting."""
 SECRETS = ("secret", "admin_token", "admin_tokens")
 """Settings whose values must never appear in a log or an error message."""
 SHARED = ("cluster", "secret")
 """Settings that must be equal on all hosts, so a rolling upgrade cannot change them."""
 ADDRESSES = ("peers", "dial")
 """Settings that map host IDs to addresses."""
-ADDED_SETTINGS = (
-    "store_cache_bytes_max",
-    "admin_token_files",
-    "audit_data_writes",
-    "command_version_max",
-)
-"""The settings that 0.1.0 lacks, newest first. Add each new setting at the front."""
 MISSPELLING_CUTOFF = 0.82
 """A name with two swapped letters is this similar to `secret`, but `db_secret` is not."""
 HOST_ID = re.compile(r"^[a-z0-9][a-z0-9._-]{0,62}$")
@@ -123,7 +118,7 @@ class Settings(PublicApi):
             hosts that see the difference stop serving.
         command_version_max: The newest command version to which the cluster switches by itself. Set
             it to the cluster's version before an upgrade, so that you can roll back until you
-            finalize the upgrade.
+            finalize the upgrade. A value below 11 counts as 11.
         clock_drift_max_ms: Updates from a host are rejected while its clock is ahead by more than
             this many milliseconds.
         store_dead_after_s: How long a host may be unreachable before its store keys are reassigned
@@ -212,13 +207,6 @@ class Settings(PublicApi):
         """The "name:port" for DNS discovery, or None if the peers are listed."""
         return self.peers.removeprefix("dns:") if isinstance(self.peers, str) else None
 
-    def __setstate__(self, values: list[Any]) -> None:
-        # A pickle has the values without their names, and lacks those that were added later.
-        names = [setting.name for setting in dataclasses.fields(self)]
-        absent = ADDED_SETTINGS[: len(names) - len(values)]
-        present = (name for name in names if name not in absent)
-        Settings.__init__(self, **dict(zip(present, values, strict=True)))
-
     def __post_init__(self) -> None:
         check_labels(self, self.labels)
         for name in ("listen", "advertise", "admin", "peers_name"):
@@ -257,10 +245,10 @@ class Settings(PublicApi):
                 raise ConfigError(f"{name} must be above 0, not {getattr(self, name)!r}")
         if self.standstill_max_s < 0:
             raise ConfigError(f"standstill_max_s must not be below 0, not {self.standstill_max_s}")
-        if self.command_version_max not in (None, *range(RELEASED_VERSION, COMMAND_VERSION + 1)):
+        if self.command_version_max not in (None, *COMMAND_VERSIONS):
             raise ConfigError(
                 f"command_version_max = {self.command_version_max} is not a command version of any "
-                "release: docs/guide/upgrades.md lists them"
+                f"release: use the one that `quorate status` shows, at most {COMMAND_VERSION}"
             )
         if self.session_lease_s < 1:
             raise ConfigError(

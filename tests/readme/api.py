@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from quorate.core.public_api import internal_names
 
 MODULES = ("quorate", "quorate.ai", "quorate.sync")
-DOCUMENTED_PATHS = (("quorate.hosts.agents.proxy", "AgentProxy"),)
+DOCUMENTED_PATHS = (("quorate.hosts.agents.messaging.proxy", "AgentProxy"),)
 """Public classes that no annotation leads to."""
 INTERNAL = {
     "*": "to_command to_commands to_json minting past",

@@ -1,4 +1,4 @@
-"""Completion and `help()` show the public API only, while every released name keeps working."""
+"""Completion and `help()` show the public API only, and internal members keep working."""
 
 import dataclasses
 import pydoc

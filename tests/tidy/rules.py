@@ -27,7 +27,6 @@ ADAPTERS = "hosts/adapters"
 
 RANKS = {
     **dict.fromkeys(("core/errors", "core/forks", "core/version"), 0),
-    "core/aliases": -1,
     "hosts/user_code": 4.2,
     "hosts/model": 4.5,
     "hosts/topics": 14.7,  # its consumer groups stop as the workers of queues do

@@ -50,19 +50,18 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--seed", type=int, help="one seed only")
     parser.add_argument("--seconds", type=float, default=SECONDS, help="virtual seconds of faults")
     parser.add_argument("--transcript", action="store_true", help="print every line")
-    parser.add_argument("--jobs", type=int, default=1, help="accepted but ignored")
     parser.add_argument("--all", action="store_true", help="do not stop at the first finding")
     parser.add_argument("--json", action="store_true")
     return parser
 
 
-def fix_hashes(module: str) -> None:
+def _fix_hashes() -> None:
     """Restart the process with fixed string hashes, because PySyncObj iterates over sets."""
     if os.environ.get("PYTHONHASHSEED") != "0":
         os.environ["PYTHONHASHSEED"] = "0"
-        os.execv(sys.executable, [sys.executable, "-m", module, *sys.argv[1:]])
+        os.execv(sys.executable, [sys.executable, "-m", MODULE, *sys.argv[1:]])
 
 
 if __name__ == "__main__":
-    fix_hashes(MODULE)
+    _fix_hashes()
     sys.exit(main(sys.argv[1:]))

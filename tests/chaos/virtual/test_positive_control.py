@@ -1,4 +1,4 @@
-"""The positive control loses something, and command lines of an earlier release go on working."""
+"""The positive control loses acknowledged writes."""
 
 from __future__ import annotations
 
@@ -6,16 +6,13 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 from quorate.chaos.control.node import Data
-from quorate.chaos.sim.engine import main
 
 
 def test_plain_pysyncobj_loses_acknowledged_writes_under_the_same_faults() -> None:
     seeds = ("--first-seed", "5", "--seeds", "12")
     completed = subprocess.run(
-        [sys.executable, "-m", "quorate.chaos.sim.engine", "--unpatched", *seeds],
+        [sys.executable, "-m", "quorate.chaos.virtual.control", *seeds],
         env={**os.environ, "PYTHONHASHSEED": "0"},
         capture_output=True,
         text=True,
@@ -29,13 +26,6 @@ def test_plain_pysyncobj_loses_acknowledged_writes_under_the_same_faults() -> No
 def test_the_snapshots_of_the_control_contain_its_data() -> None:
     """Otherwise the control would lose writes through its own mistake."""
     assert Data()._serialize() == {"rows": {}, "values": []}
-
-
-def test_the_old_command_runs_the_group(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seed", "1", "--seconds", "2"]) == 0
-    assert "seed 1, group: held" in capsys.readouterr().out
-    assert main(["--seeds", "3", "--plant", "S13", "--jobs", "1"]) == 0
-    assert "cannot read" in capsys.readouterr().out
 
 
 def test_the_control_restarts_a_killed_host():

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from prometheus_client.parser import text_string_to_metric_families
 
 from quorate.hosts.admin import metrics
-from quorate.hosts.api.health import Scrape
+from quorate.hosts.api.fields import Empty
 
 
 class Scraper:
@@ -21,8 +21,8 @@ class Scraper:
 
     async def scrape(self, host, names=("quorate_health_problems",)):
         """Return the samples of the metrics with these names."""
-        http = SimpleNamespace(app=self.app(host), headers={})
-        response = await metrics.scrape(http, SimpleNamespace(host=host), Scrape(names="current"))
+        http = SimpleNamespace(app=self.app(host))
+        response = await metrics.scrape(http, SimpleNamespace(host=host), Empty())
         lines = [line for line in response.text.splitlines() if line.partition("{")[0] in names]
         families = text_string_to_metric_families("\n".join(lines))
         return [sample for family in families for sample in family.samples]

@@ -8,8 +8,6 @@ import re
 import subprocess
 import sys
 from contextlib import AsyncExitStack
-from pathlib import Path
-from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
@@ -17,7 +15,7 @@ import pytest
 import quorate
 from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.admin import metric_names
-from quorate.hosts.admin.metrics import SCRAPER, help_texts
+from quorate.hosts.admin.metrics import help_texts
 from tests.certificates import dev_certificates
 from tests.promtool import promtool
 from tests.tidy.source import ROOT
@@ -25,13 +23,7 @@ from tests.tidy.source import ROOT
 pytestmark = pytest.mark.processes
 
 EXAMPLES = ROOT / "examples" / "operate"
-RELEASED = set(Path(__file__).with_name("released_metrics.txt").read_text().splitlines()[1:])
-WAYS = {
-    "plain": ("", {}),
-    "scraper": ("", {SCRAPER: "10"}),
-    "current": ("?names=current", {SCRAPER: "10"}),
-    "all": ("?names=all", {}),
-}
+COUNTERS = {f"{name}_total" for name in metric_names.COUNTS - {"quorate_wire_refused"}}
 
 
 class Echo(quorate.Agent):
@@ -40,13 +32,30 @@ class Echo(quorate.Agent):
         return 1
 
 
-def get(host, query, headers):
+def get(host, query=""):
+    headers = {"X-Prometheus-Scrape-Timeout-Seconds": "10"}
     with urlopen(Request(f"http://{host.admin_address}/metrics{query}", headers=headers)) as answer:
         return answer.read().decode()
 
 
 def types(texts):
     return dict(re.findall(r"^# TYPE (\w+) (\w+)", "".join(texts), flags=re.MULTILINE))
+
+
+def names_in(text):
+    return set(re.findall(r"\bquorate_\w+", text))
+
+
+def documented_names():
+    manual = (ROOT / "docs/reference/monitoring.md").read_text()
+    texts = (
+        (EXAMPLES / "alerts.yml").read_text(),
+        str(json.loads((EXAMPLES / "grafana.json").read_text())),
+        manual.partition("\n## Metrics\n")[2].partition("### Failures")[0],
+        (ROOT / "docs/guide/monitoring.md").read_text(),
+    )
+    assert all(map(names_in, texts))
+    return names_in(" ".join(texts))
 
 
 def report_balancer_moves(host):
@@ -83,17 +92,12 @@ async def scrape_busy_hosts(folder):
         await a.snapshot()
         a.cache("prices")
         report_balancer_moves(a)
-        with pytest.raises(HTTPError, match="400"):
-            await asyncio.to_thread(get, a, "?names=old", {})
-        texts = {way: [] for way in WAYS}
+        # A scrape job that was set up for 0.4.0 may have this parameter.
+        texts = [await asyncio.to_thread(get, a, "?names=current")]
         for _ in range(60):  # some are there only on a leader, or once peers have been heard
             await asyncio.sleep(1)  # tidy-ok: as a scraper does
-            for way, how in WAYS.items():
-                texts[way] += [await asyncio.to_thread(get, host, *how) for host in hosts]
-            now = [
-                {n for n, kind in types(one).items() if kind != "untyped"} for one in texts.values()
-            ]
-            if all(one == now[0] for one in now) and types(texts["all"]).keys() >= RELEASED:
+            texts += [await asyncio.to_thread(get, host) for host in hosts]
+            if COUNTERS | documented_names() <= names_in("".join(texts)):
                 break
         return texts
 
@@ -103,38 +107,21 @@ def scraped(tmp_path_factory):
     return asyncio.run(scrape_busy_hosts(tmp_path_factory.mktemp("metrics")))
 
 
-def test_current_names_keep_the_conventions(scraped):
-    found = types(scraped["current"])
+def test_the_names_keep_the_conventions(scraped):
+    found = types(scraped)
     assert not [name for name in found if {"s", "ms", "mb", "a", "b", "c"} & set(name.split("_"))]
     assert all(name.endswith("_total") == (kind == "counter") for name, kind in found.items())
-    assert {name for name, kind in found.items() if kind == "untyped"} == metric_names.MOVES
-    counts = metric_names.COUNTS - {"quorate_wire_refused"}
-    assert not {f"{name}_total" for name in counts} - found.keys()
+    assert "untyped" not in found.values()
+    assert not COUNTERS - found.keys()
     for what in ("commit", "sync", "read", "ask"):
-        assert re.search(rf'quorate_{what}_seconds_count{{host="a"}} [1-9]', scraped["current"][0])
+        assert re.search(rf'quorate_{what}_seconds_count{{host="a"}} [1-9]', scraped[0])
 
 
 def test_every_metric_has_a_description(scraped):
-    shown = dict(re.findall(r"^# HELP (quorate_\w+) (.*)", "".join(scraped["current"]), re.M))
-    shown = {name: text for name, text in shown.items() if name not in metric_names.MOVES}
+    shown = dict(re.findall(r"^# HELP (quorate_\w+) (.*)", "".join(scraped), re.M))
     assert shown.keys() - help_texts().keys() == set(), "add them to metric_descriptions.toml"
     assert len(shown) > 300
     assert all(text == help_texts()[name] != name.replace("_", " ") for name, text in shown.items())
-
-
-def test_a_scraper_gets_every_name_of_the_last_release(scraped):
-    assert not RELEASED - types(scraped["all"]).keys()
-    assert "quorate_agents_health_loop_lag_s" in types(scraped["scraper"])
-    assert "quorate_agents_health_loop_lag_s" not in types(scraped["plain"])
-    assert types(scraped["plain"])["quorate_wire_bytes_in"] == "untyped"
-
-
-@pytest.mark.parametrize("way", WAYS)
-def test_the_moves_of_the_balancer_are_counters_and_keep_their_released_names(scraped, way):
-    kinds = types(scraped[way])
-    for reason in ("draining", "quota", "hot", "uneven"):
-        name = f"quorate_agents_placing_balancer_moved_{reason}"
-        assert (kinds[name], kinds[f"{name}_total"]) == ("untyped", "counter")
 
 
 def test_things_are_labels_and_units_are_converted():
@@ -147,20 +134,10 @@ def test_things_are_labels_and_units_are_converted():
         ("quorate_rtt_seconds", (), 0.5),
         ("quorate_process_bytes", (), 2 << 20),
     ]
-    assert ("quorate_rtt_ms", (), 500) in metric_names.former(statistics)
 
 
 def test_every_metric_that_alerts_board_and_manual_name_is_there(scraped):
-    there = set(re.findall(r"\bquorate_\w+", "".join(scraped["current"])))
-    manual = (ROOT / "docs/reference/monitoring.md").read_text()
-    for text in (
-        (EXAMPLES / "alerts.yml").read_text(),
-        str(json.loads((EXAMPLES / "grafana.json").read_text())),
-        manual.partition("\n## Metrics\n")[2].partition("### Former names")[0],
-        (ROOT / "docs/guide/monitoring.md").read_text(),
-    ):
-        named = set(re.findall(r"\bquorate_\w+", text))
-        assert named and not named - there
+    assert not documented_names() - names_in("".join(scraped))
 
 
 def test_every_alert_has_its_test():
@@ -171,7 +148,7 @@ def test_every_alert_has_its_test():
 
 
 def test_promtool_has_no_remark(scraped):
-    for text in (*scraped["plain"][-3:], scraped["current"][0]):
+    for text in (scraped[0], *scraped[-3:]):
         promtool("check", "metrics", input=text)
 
 

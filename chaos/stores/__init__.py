@@ -1,1 +1,0 @@
-"""An older entry point for `quorate.chaos.virtual.stores`."""
