@@ -1,7 +1,7 @@
 """The errors of calls that quorate refuses instead of letting them time out.
 
 A program may catch either the timeout or the refusal. Each class keeps the name of its refusal,
-which is what HTTP clients, logs and hosts of earlier releases see.
+which is what HTTP clients and logs see.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ OverloadTimeout, BreakerTimeout = Overloaded, BreakerOpen
 
 TIMEOUT_REFUSALS: Final = {kind.__name__: kind for kind in (OverloadTimeout, BreakerTimeout)}
 IS_TIMEOUT: Final = "is_timeout"
-"""The field that marks an encoded error as one of these. Earlier releases ignore it."""
+"""The field that marks an encoded error as one of these."""
 RAISED_IN: Final = "_quorate_raised_in"
-"""An attribute of an error: the last agent whose turn it ended. Earlier releases do not set it."""
+"""An attribute of an error: the last agent whose turn it ended."""
 NOT_STARTED: Final = "_quorate_not_started"
 """An attribute of a refusal that ends a turn before its method has started."""
 

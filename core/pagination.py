@@ -106,7 +106,7 @@ class Page(list[T]):
 
     def __init__(self, rows: Iterable[T] = (), after: str | None = None, cursor: int = 0) -> None:
         super().__init__(rows)
-        vars(self)["after"] = after
+        self._after = after
         self.cursor = cursor
         """Pass this to `watch(after=...)` to receive every change since the page was read."""
 
@@ -117,14 +117,13 @@ class Page(list[T]):
         Raises:
             AttributeError: The page is not read yet. A page that defers its read handles that.
         """
-        if "after" not in vars(self):
-            raise AttributeError("after")
+        after = self._after
         cut_reads.pop(self._method, None)
-        return vars(self)["after"]
+        return after
 
     @after.setter
     def after(self, after: str | None) -> None:
-        vars(self)["after"] = after  # where the pickles of every release have it
+        self._after = after
 
 
 class CutList(list[T]):

@@ -26,7 +26,7 @@ from quorate.core.errors import LimitExceeded
 FIELD: Final = b"\xff"
 """Precedes the name of a map's field in a read. No encoded value starts with this byte."""
 EXACT: Final = b""
-"""Precedes the arguments of `Crdt.value_for` in a read. Earlier releases return the whole map."""
+"""Precedes the arguments of `Crdt.value_for` in a read."""
 
 
 def element_bytes(value: object, bytes_max: int, what: str) -> bytes:

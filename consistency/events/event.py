@@ -127,7 +127,7 @@ def in_trace(event: Event, traceparent: object) -> Event:
 def to_row(event: Event) -> list[Any]:
     """Return the row that is stored under the event's key."""
     seen = [part for pair in sorted(event.seen.items()) for part in pair]
-    if type(event) is _Traced:  # after the last pair, where the first release ignores it
+    if type(event) is _Traced:  # after the last pair
         seen.append(event.traceparent)
     return [
         *(FORMAT, event.stamp, event.host, event.actor, event.value),

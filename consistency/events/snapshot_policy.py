@@ -61,7 +61,7 @@ def fold_id(
     if not name and (not is_plain or fold.__defaults__ or fold.__kwdefaults__):
         return None
     own = name or f"{fold.__module__}:{fold.__qualname__}"
-    # The salt hides snapshots from releases up to 0.2.0, which cannot read a naive datetime.
+    # The salt is part of the IDs of stored snapshots.
     hashed = blake2b(digest_size=16, salt=b"2")
     for part in (own, str(version), view):
         hashed.update(part.encode() + b"\0")

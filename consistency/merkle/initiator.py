@@ -240,8 +240,6 @@ class ExchangeInitiator:
 
     def _report(self, why: str) -> Report:
         whole = self.whole
-        if not why and whole.keys_too_large:
-            why = f"{whole.keys_too_large} states are too long for a peer of an older version"
         return Report(
             peer=self.peer,
             complete=not why,

@@ -11,9 +11,9 @@ numbers in 2.
         -> at [level-3 node that differs], own (its 16 buckets' digests each)
     list   store, at [bucket], counts, own (digests of the keys), after (key | None)
         -> states [[key, bytes]], upto (buckets finished), after, want (missing digests),
-           left (number of states that are too large)
+           long [key]
     pull   store, parts (bitmap), first (bucket), after (key | None)
-        -> states, next (bucket, 65536: all done), after, left
+        -> states, next (bucket, 65536: all done), after, long
     seen   store, key -> seen (bytes | None): the responder's context of the key
     part   store, key, seen, after (place) -> state (bytes | None), next (place | None)
     push   store, states [[key, bytes]], gone [key], cut {actor: seq}, more (true: the only state
@@ -22,10 +22,9 @@ numbers in 2.
     sync   -> an empty response, once everything in memory is on disk
     any request -> busy (true): retry later
 
-A large state is transferred in parts, each a valid state, by `push` or `part`. A host that supports
-this sets `cuts` in `list`, in `pull` and in its response to `roots`. It then receives `long` [key]
-for large states. An older host does not set `cuts`: it is pushed all parts, and it can request and
-send only whole states of up to `STATE_BYTES_MAX`.
+A large state is transferred in parts, each a valid state, by `push` or `part`. The responses to
+`list` and `pull` name such states in `long` [key]. Release 0.4.0 needs two more fields: `cuts`
+(true) in `list`, in `pull` and in the response to `roots`, and `left` (0) beside `long`.
 """
 
 from __future__ import annotations
@@ -46,10 +45,6 @@ OTHERS_MAX_STORES = 10_000
 PARTITIONS_PER_STEP = 64
 PARTITIONS_PER_PULL = 32
 STATE_DEPTH = 40
-STATE_BYTES_MAX = 15 << 20
-"""The largest state that fits in a message. A larger one that is requested whole is omitted and
-counted in `left`.
-"""
 SEEN_BYTES_MAX = 256 << 10
 """A host with a larger context sends none, and receives the whole state."""
 BITMAP_BYTES = PAGES // 8

@@ -133,7 +133,7 @@ class ExchangeResponder:
         counts = messages.counts_of(request, "counts", len(buckets))
         theirs = messages.digests_of(request, "own", sum(counts))
         after = messages.key_of(request, "after")
-        answer = _Answer(self._view, store, cuts=request.get("cuts") is True)
+        answer = _Answer(self._view, store)
         place = upto = 0
         for bucket, count in zip(buckets, counts, strict=True):
             listed = set(theirs[place : place + count])
@@ -150,7 +150,7 @@ class ExchangeResponder:
             "upto": upto,
             "after": answer.after,
             "want": pack(answer.want),
-            "left": answer.left,
+            "left": 0,
             "long": answer.long,
         }
 
@@ -159,7 +159,7 @@ class ExchangeResponder:
         partitions = messages.partitions_of(request, "parts")
         first = messages.number_of(request, "first", BUCKETS - 1)
         after = messages.key_of(request, "after")
-        answer = _Answer(self._view, store, cuts=request.get("cuts") is True)
+        answer = _Answer(self._view, store)
         tree, ended = self._view.tree(store), BUCKETS
         for partition in partitions:
             for bucket in tree.used_buckets(partition):
@@ -177,7 +177,7 @@ class ExchangeResponder:
             "states": answer.states,
             "next": ended,
             "after": answer.after,
-            "left": answer.left,
+            "left": 0,
             "long": answer.long,
         }
 
@@ -229,10 +229,9 @@ class ExchangeResponder:
 class _Answer:
     """Builds the response to one `list` or `pull` request."""
 
-    def __init__(self, view: Round, store: str, *, cuts: bool) -> None:
+    def __init__(self, view: Round, store: str) -> None:
         self._view, self._data, self._store = view, view.data, store
         self._scanned_max = view.scanned_bytes + SCANNED_BYTES_MAX
-        self._long_bytes = view.part_bytes if cuts else None
         self._size = 0
         self.states: list[list[Any]] = []
         self.long: list[str] = []
@@ -240,7 +239,6 @@ class _Answer:
         self.want: list[int] = []
         self.after: str | None = None
         """The last key looked at in the bucket that did not fit whole."""
-        self.left = 0
 
     @property
     def has_read_enough(self) -> bool:
@@ -258,18 +256,14 @@ class _Answer:
                 continue
             if len(self.states) >= STATES_MAX_KEYS or self._size >= STATES_BYTES_MAX:
                 return False
-            if self._long_bytes is not None and self._data.is_long(
-                self._store, key, self._long_bytes
-            ):
+            if self._data.is_long(self._store, key, self._view.part_bytes):
                 if len(self.long) >= LONG_KEYS_MAX:
                     return False
                 self.long.append(key)
                 self.after = key
                 continue
             data = exported(self._data, self._store, key)
-            if data is not None and len(data) > messages.STATE_BYTES_MAX:
-                self.left += 1
-            elif data is not None:
+            if data is not None:
                 if self.states and self._size + weight(key, data) > STATES_BYTES_MAX:
                     return False
                 self._size += weight(key, data)

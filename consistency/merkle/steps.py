@@ -45,15 +45,12 @@ class Round:
     partitions: tuple[int, ...]
     part_bytes: int
     """A larger state is transferred in parts of about this size."""
-    other_cuts: bool = False
-    """Whether the peer supports transfers in parts; see `messages`."""
     actors: tuple[int, ...] = ()
     applied: dict[int, int] | None = None
     others: dict[str, int] = field(default_factory=dict[str, int])
     keys_sent: int = 0
     keys_received: int = 0
     keys_changed: int = 0
-    keys_too_large: int = 0
     buckets_differing: int = 0
     scanned_bytes: int = 0
     """Read by `bucket` so far."""

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from quorate.consistency.merkle import messages
-from quorate.consistency.merkle.chunks import ContextStep, FetchStep, UploadStep, absorb, pushed
+from quorate.consistency.merkle.chunks import ContextStep, FetchStep, absorb, pushed
 from quorate.consistency.merkle.ports import Message
 from quorate.consistency.merkle.steps import (
     BUCKET_KEYS_MAX,
@@ -74,7 +74,6 @@ class ListStep:
         upto = messages.number_of(answer, "upto", len(self._taken))
         after = messages.key_of(answer, "after")
         want = messages.digests_of(answer, "want")
-        whole.keys_too_large += messages.number_of(answer, "left")
         wanted = [self._keys[digest] for digest in want if digest in self._keys]
         long = messages.long_of(answer)
         if len(wanted) != len(want) or (not upto and after is None and not (entries or long)):
@@ -124,7 +123,6 @@ class PullStep:
         entries = messages.entries_of(answer, self._store)
         next_one = messages.number_of(answer, "next", BUCKETS)
         after = messages.key_of(answer, "after")
-        whole.keys_too_large += messages.number_of(answer, "left")
         long = messages.long_of(answer)
         if next_one < self._first or (next_one < BUCKETS and not (entries or long)):
             raise Malformed("an exchange response makes no progress")
@@ -161,12 +159,10 @@ class SendStep:
             if whole.data.is_long(self._store, key, whole.part_bytes):
                 if not states:
                     self._keys.popleft()
-                    return None, self._in_parts(whole, key)
+                    return None, ContextStep(self._store, key, self._rest())
                 break
             data = exported(whole.data, self._store, key)
-            if data is not None and len(data) > messages.STATE_BYTES_MAX:
-                whole.keys_too_large += 1
-            elif data is not None:
+            if data is not None:
                 size += weight(key, data)
                 if states and size > STATES_BYTES_MAX:
                     break
@@ -194,11 +190,6 @@ class SendStep:
         rest = SendStep(self._store)  # takes the queues over: copying them each time is quadratic
         rest._keys, rest._buckets, rest._partitions = self._keys, self._buckets, self._partitions
         return rest
-
-    def _in_parts(self, whole: Round, key: str) -> Step:
-        if whole.other_cuts:
-            return ContextStep(self._store, key, self._rest())
-        return UploadStep(self._store, key, None, self._rest())
 
     def on_answer(self, whole: Round, answer: Message, then: Next, stop: Stop) -> None:
         pushed(whole, self._store, self._count, answer, [], then, stop)

@@ -45,7 +45,6 @@ class RootsStep:
         if not set(nodes) <= set(self._stores):
             raise Malformed("an answer names a store that was not asked for")
         before = whole.applied
-        whole.other_cuts = answer.get("cuts") is True
         whole.actors = messages.actors_of(answer, "actors")
         # Keep the lowest vector: only those updates existed before every comparison.
         whole.applied = applied if before is None else meet([before, applied])

@@ -41,7 +41,7 @@ class Announcements:
         self._sent_stores: dict[str, int] = {}
         """By peer, how many of `_used_stores` it has been sent since the last `hello`."""
         self._stores_of: dict[str, set[int]] = {}
-        """By peer, its `_used_stores`. A peer of an earlier release has no entry."""
+        """By peer, its `_used_stores`. A peer has no entry before its `hello`."""
 
     def on_first_key(self, store: str) -> None:
         """Announce a store's first key without waiting for the next tick."""
@@ -50,15 +50,13 @@ class Announcements:
             self._is_due = True
             self.replica.scheduler.call_soon(self.tell)
 
-    def on_stores(self, peer: str, checksums: list[int] | None, *, is_hello: bool) -> None:
+    def on_stores(self, peer: str, checksums: list[int], *, is_hello: bool) -> None:
         """Record the stores that a peer has announced. A `hello` lists all of them."""
-        if is_hello and checksums is None:
-            self._stores_of.pop(peer, None)
-        elif is_hello or peer in self._stores_of:
-            self._stores_of.setdefault(peer, set()).update(checksums or ())
+        if is_hello or peer in self._stores_of:
+            self._stores_of.setdefault(peer, set()).update(checksums)
 
     def with_keys(self, peers: Iterable[str], store: str) -> list[str]:
-        """Return the `peers` that have announced `store`, or that announce no stores at all."""
+        """Return the `peers` that have announced `store`, or that have sent no `hello` yet."""
         checksum, announced = _checksum(store), self._stores_of
         return [peer for peer in peers if peer not in announced or checksum in announced[peer]]
 

@@ -111,7 +111,7 @@ class UpdateReceiver:
                 raise Malformed(f"host {peer!r} claims to be actor {actor} of {actors[actor]!r}")
         self.clocks.on_times(peer, parts["w"])
         self.actor_selector.on_hello(peer, highest, members)
-        self.announcements.on_stores(peer, parts.get("u"), is_hello=True)
+        self.announcements.on_stores(peer, parts["u"], is_hello=True)
         progress = self.replica.progress
         progress.newest_epoch = max(progress.newest_epoch, int(parts.get("e", 0)))
         own = {actor: vector.get(actor, 0) for actor in self.replica.identity.own}
@@ -259,8 +259,8 @@ class UpdateReceiver:
         if type(parts["e"]) is not int:
             raise Malformed("an epoch must be a number")
         self.clocks.on_times(peer, parts["w"])
-        self.announcements.on_stores(peer, parts.get("u"), is_hello=False)
-        report = Report(parts["e"], vector, heads, strong_index=int(parts.get("g", 0)))
+        self.announcements.on_stores(peer, parts["u"], is_hello=False)
+        report = Report(parts["e"], vector, heads, strong_index=int(parts["g"]))
         self.replica.progress.on_report(peer, report)
         self.replica.progress.newest_epoch = max(self.replica.progress.newest_epoch, parts["e"])
         self._acked(peer, vector)

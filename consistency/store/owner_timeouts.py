@@ -118,7 +118,7 @@ class OwnerTimeouts:
     def _on_ping_ended(self, peer: str, sent_at: float, answer: asyncio.Future[Any]) -> None:
         if self._now() - sent_at > RECENT_S:
             self.on_failure(peer)
-        # An older release rejects the method, which is an answer too.
+        # A refusal is an answer too.
         if not answer.cancelled() and not isinstance(answer.exception(), OutcomeUnknown):
             self._pong_at[peer] = self._now()
             if answer.exception() is None and answer.result() is True:

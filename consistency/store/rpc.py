@@ -47,12 +47,9 @@ from quorate.core.group.loop_guard import fail_soon
 from quorate.core.group.rpc import STORE_WRITE, Reply
 from quorate.core.group.rpc import answer as answer_request
 from quorate.core.group.space_quota import RETRY_AFTER_S
-from quorate.core.old_releases import MALFORMED, refuses_request_id
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.value_checks import VALUE_DEPTH_MAX, fits
 
-PARTIAL_READ_VERSION = 11
-"""From this command version, every host accepts a read of a part of a CRDT."""
 READ, WRITE, FETCH, KEYS = "store.read", STORE_WRITE, "store.fetch", "store.keys"
 VERSION = "store.version"
 LONG = "store.long"
@@ -116,11 +113,11 @@ class StoreRpc:
             else:
                 reply([True, answer])
         except OverloadTimeout as refusal:
-            reply(refusal)  # earlier releases accept no further field in the list below
+            reply(refusal)  # the list below has no field for its details
         except QuorateError as error:
             reply([False, type(error).__name__, str(error)[:500], error.outcome])
         except (TypeError, ValueError, KeyError, IndexError) as error:
-            reply(UsageError(f"{method}: {MALFORMED} ({type(error).__name__})"))
+            reply(UsageError(f"{method}: malformed arguments ({type(error).__name__})"))
 
     def _on_long(self, peer: str, args: list[Any], reply: Reply) -> None:
         async def serve() -> None:
@@ -133,7 +130,7 @@ class StoreRpc:
             except QuorateError as error:
                 reply([False, type(error).__name__, str(error)[:500], "not_applied"])
             except (TypeError, ValueError) as error:
-                reply(UsageError(f"{LONG}: {MALFORMED} ({type(error).__name__})"))
+                reply(UsageError(f"{LONG}: malformed arguments ({type(error).__name__})"))
             else:
                 await self._serve(method, whole, reply)
 
@@ -160,7 +157,7 @@ class StoreRpc:
         Refusing them is not enough: one that is in flight when the link closes gets no answer.
         """
         ask, timeout_s = self._plane.group.requests.ask, min(left_s, STOPPING_TIMEOUT_S)
-        with suppress(QuorateError):  # an earlier release refuses the request
+        with suppress(QuorateError):  # a peer may be unreachable, or have no stores open
             await self._plane.gather(ask(peer, STOPPING, [], timeout_s) for peer in peers)
 
     async def ask(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
@@ -168,9 +165,7 @@ class StoreRpc:
         self._counts[method] += 1
         until = self._plane.clock.monotonic() + timeout_s
         try:
-            answer = await self._plane.group.requests.ask(peer, method, args, timeout_s)
-        except LimitExceeded:  # the request was not sent
-            answer = await self._ask_long(peer, method, args, timeout_s)
+            answer = await self._send(peer, method, args, timeout_s)
         except OverloadTimeout:
             self._plane.timeouts.on_answer(peer)
             raise
@@ -189,16 +184,13 @@ class StoreRpc:
                 raise error_of(*(str(part) for part in parts[1:]))
         raise OutcomeUnknown(f"host {peer!r} sent an invalid response to {method}")
 
-    async def _ask_long(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
+    async def _send(self, peer: str, method: str, args: list[Any], timeout_s: float) -> Any:
+        with suppress(LimitExceeded):  # the request was not sent, and goes in chunks instead
+            return await self._plane.group.requests.ask(peer, method, args, timeout_s)
         reference = self._large_messages.keep(args)
         question = [method, reference, int(timeout_s * 1000)]
         try:
             return await self._plane.group.requests.ask(peer, LONG, question, timeout_s)
-        except UsageError as error:
-            raise NotCommitted(
-                f"host {peer!r} runs an older version that does not accept requests this large: "
-                f"{error}"
-            ) from error
         finally:
             self._large_messages.drop(reference[0])
 
@@ -209,7 +201,7 @@ class StoreRpc:
         wanted = ["bounded", *level] if isinstance(level, Bounded) else [level]
         wait_ms = int(timeout_s * 900)
         args: list[Any] = [core.name, key, wanted, _flat(past), past.strong, past.stamp, wait_ms]
-        if core.among and self._plane.group.machine.command_version >= PARTIAL_READ_VERSION:
+        if core.among:
             args.append(list(exactly(core.among)))
         try:
             plain, index = await self.ask(peer, READ, args, timeout_s)
@@ -270,11 +262,6 @@ class StoreRpc:
             try:
                 with plane.backlog.forwarding(peer, call[-1]):
                     answer = await self.ask(peer, WRITE, args, left_s)
-            except UsageError as error:
-                is_old = plane.group.requests.is_old(peer)
-                if wanted.request_id and is_old and refuses_request_id(error):
-                    continue  # a host of the first release does not support request IDs
-                raise
             except NotCommitted as error:
                 if isinstance(error, StaleReplica) or not plane.left(wanted.until):
                     raise

@@ -292,13 +292,12 @@ class HostStores:
         if method == rpc.VERSION:
             return list(version_of(self.plane.replica.read(parts.core.name, key)))
         if method == rpc.FETCH:
-            if len(args) > 2:  # a host of the first release asks without a past
-                flat, strong, stamp, wait_ms = args[2:]
-                past = past_of(flat, strong, stamp)
-                await parts.writes.caught_up(key, past, self._until(wait_ms))
-                parts.writes.refuse_missing(key, past)
-                if not parts.core.is_home(key):
-                    raise NotCommitted(f"key {key!r} has moved away from {self.plane.host_id!r}")
+            flat, strong, stamp, wait_ms = args[2:]
+            past = past_of(flat, strong, stamp)
+            await parts.writes.caught_up(key, past, self._until(wait_ms))
+            parts.writes.refuse_missing(key, past)
+            if not parts.core.is_home(key):
+                raise NotCommitted(f"key {key!r} has moved away from {self.plane.host_id!r}")
             if not await parts.reads.synced(key, self.plane.clock.monotonic() + ASK_S):
                 raise NotCommitted(
                     f"host {self.plane.host_id!r} has not written {key!r} to disk yet"

@@ -6,12 +6,10 @@
 from __future__ import annotations
 
 import builtins
-from contextlib import suppress
 from functools import partial
 from typing import Any, Unpack, cast
 
 from quorate.core.background_calls import resends_refusals
-from quorate.core.errors import Unsupported
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
@@ -147,13 +145,10 @@ class RemoteAgents(Agents):
         """
         link, letters = self._transport.link, builtins.list[DeadLetter]()
         rows = await link.read("agents.dead_letters", link.timeout_s, name)
-        with suppress(Unsupported):  # a host of an earlier release lists only the newest
-            while rows and (
-                older := await link.read(
-                    "agents.older_dead_letters", link.timeout_s, name, len(rows)
-                )
-            ):
-                rows = [*older, *rows]
+        while rows and (
+            older := await link.read("agents.older_dead_letters", link.timeout_s, name, len(rows))
+        ):
+            rows = [*older, *rows]
         # A letter is on two pages if others were added between the reads.
         for *fields, id_, body in {row[-2] or at: row for at, row in enumerate(rows)}.values():
             letter = DeadLetter(*fields)

@@ -1,4 +1,4 @@
-"""Tracks which hosts refuse a client's token or show a certificate that it does not trust."""
+"""Tracks which hosts refuse a client's token, or have a certificate or release that it refuses."""
 
 from __future__ import annotations
 

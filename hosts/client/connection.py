@@ -23,7 +23,6 @@ from quorate.core.admission import Admission, LineStatistics
 from quorate.core.clock import fresh_random
 from quorate.core.errors import (
     ConfigError,
-    LimitExceeded,
     NotCommitted,
     Overloaded,
     QuorateError,
@@ -41,7 +40,7 @@ from quorate.core.retry import backoff_s
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ticket_of
-from quorate.hosts.client.dial import Connection, Dialler, Identity, identity_of
+from quorate.hosts.client.dial import Connection, Dialler, identity_of
 from quorate.hosts.client.pending_call import PendingCall
 from quorate.hosts.client.values import pack, unpack
 
@@ -83,8 +82,6 @@ class ClusterLink:
         self.own_loop = LoopGuard(self.loop, "this client")
         self.rng = fresh_random()
         self.connection: Connection | None = None
-        self.host_adapts_comparisons = False
-        """Whether the latest host sorts dicts for a group below `DICT_ORDER_VERSION`."""
         self.last_error = ""
         """Why there is no connection."""
         self.revision = 0
@@ -256,8 +253,6 @@ class ClusterLink:
 
     def _become_connected(self, connection: Connection) -> None:
         self.connection, self.last_error = connection, ""
-        # Release 0.4.0 added both.
-        self.host_adapts_comparisons = "agents.restart" in (connection.calls or ())
         if connection.is_new_group:
             self._change_group(connection)
         self._on_revision(connection.revision)
@@ -273,7 +268,7 @@ class ClusterLink:
             *(connection.host_id, NEW_GROUP),
         )
         self.group_changes += 1
-        self.revision, self.first_revision = 0, (connection.identity or Identity()).first_revision
+        self.revision, self.first_revision = 0, connection.identity.first_revision
         for exchange in [call for call in self._open.values() if call.is_waiting]:
             exchange.break_off(NEW_GROUP)  # it may carry a cursor of the old group
         self.on_new_group()
@@ -295,9 +290,11 @@ class ClusterLink:
             self.spawn(self._receive_frames(present)),
             self.spawn(self._send_frames(present)),
         ]
-        watching = [self.spawn(present.leaving.wait()), self.spawn(self._feel(present))]
-        if "group.has_lost" in (present.calls or ()):  # earlier releases can be silent while busy
-            watching.insert(0, self.spawn(self._confirm_silence(present)))
+        watching = [
+            self.spawn(self._confirm_silence(present)),
+            self.spawn(present.leaving.wait()),
+            self.spawn(self._feel(present)),
+        ]
         if self._prefer_leader:
             watching.insert(0, self.spawn(self._follow_leader(present)))
         await asyncio.wait([*carrying, *watching], return_when=asyncio.FIRST_COMPLETED)
@@ -414,17 +411,8 @@ class ClusterLink:
             elif not connection.leaving.is_set() and (call := self._take_next(connection)):
                 id_, body = call
                 exchange = self._open[id_]
-                if connection.calls is not None and exchange.name not in connection.calls:
+                if exchange.name not in connection.calls:
                     exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
-                    continue
-                if not connection.accepts(body):
-                    exchange.fail(
-                        LimitExceeded(
-                            f"{exchange.what}: {len(body)} bytes exceed the limit of "
-                            f"{frames.OLD_BODY_BYTES_MAX} until host {connection.host_id!r} is "
-                            "upgraded; it was not sent"
-                        )
-                    )
                     continue
                 began = self._sent_at = exchange.sent_at = self.loop.time()
                 if self._backlog.late_flows and (
@@ -467,10 +455,10 @@ class ClusterLink:
             with suppress(Overloaded):
                 connection.on_pulse(pulse.answer.result())
                 self.fresh_since = sent_at
-            if not self._dialler.group and connection.identity is not None:
+            if not self._dialler.group:
                 with suppress(Unavailable):  # the host had no group when the client connected
                     identity = identity_of(await self.read("group.identity", PULSE_S, 0))
-                    self._dialler.group = (identity or Identity()).group
+                    self._dialler.group = identity.group
             cut_off = 0 if connection.serves else cut_off + 1
             if cut_off >= CUT_OFF_PULSES:
                 cut_off = 0

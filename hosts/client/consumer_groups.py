@@ -14,7 +14,6 @@ from quorate.core.errors import (
     QuorateError,
     Stopped,
     Unavailable,
-    Unsupported,
     UsageError,
 )
 from quorate.core.group.crash_suspect_lock import CrashIsolation
@@ -150,8 +149,6 @@ class RemoteGroupConsumer(Consumers):
 
     def _refuse(self, error: QuorateError) -> None:
         """Pass a permanent error to the members that wait. Only reports are still retried."""
-        if isinstance(error, Unsupported):
-            error = Unsupported(f"this client cannot join a consumer group: {error}")
         for member in list(self.asking):
             del self.asking[member]
             member.refuse(error)

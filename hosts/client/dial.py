@@ -6,7 +6,7 @@ Invariants:
 - The token is sent only to the addresses that the program gave, and to the peer addresses that
   those hosts reported. A reported address is never used with less encryption.
 - A host that reaches a majority is preferred to one that does not.
-- A host of another cluster is never used.
+- A host of another cluster, or of a release before `frames.OLDEST_RELEASE`, is never used.
 """
 
 from __future__ import annotations
@@ -30,13 +30,10 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from quorate.core import platform, typed
 from quorate.core.errors import (
     ConfigError,
-    LimitExceeded,
     NotCommitted,
     QuorateError,
     Unsupported,
-    UsageError,
 )
-from quorate.core.old_releases import OLD_RELEASE, from_old_host
 from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket
@@ -52,9 +49,13 @@ LEARNED_ADDRESSES_MAX = 64
 REFUSALS = {
     401: "the token is missing or was rejected: get a valid admin token, and pass it as token=",
     403: "it has no admin token, and serves loopback names only",
-    404: "it serves no clients: it runs an older release, or is not a quorate host",
+    404: f"it is not a quorate host, or runs a release before {frames.OLDEST_RELEASE}",
     400: f"it does not speak {frames.PROTOCOL}: use the release that the hosts have",
 }
+
+
+class _HostTooOld(ConfigError):
+    """The host runs a release before `frames.OLDEST_RELEASE`."""
 
 
 class Address(NamedTuple):
@@ -123,10 +124,8 @@ class Identity(NamedTuple):
     went_back: bool = False
 
 
-def identity_of(answer: object) -> Identity | None:
-    """Return a host's answer, or None if its release has no such call. Raises its other errors."""
-    if isinstance(answer, UsageError):
-        return None
+def identity_of(answer: object) -> Identity:
+    """Return a host's answer, or raise it if it is an error."""
     if isinstance(answer, QuorateError):
         raise answer
     return Identity(*typed.read(answer, tuple[str, int, bool], "the identity of a group"))
@@ -139,17 +138,17 @@ class Connection:
         self.address = address
         self._ws = ws
         self.host_id = self.cluster = ""
-        self.release = OLD_RELEASE
-        self.calls_max = frames.OLD_CALLS_MAX
-        self.calls: frozenset[str] | None = None
-        """The calls that the host has announced. None for an old release."""
+        self.release = ""
+        self.calls_max = frames.CALLS_MAX
+        self.calls = frozenset[str]()
+        """The calls that the host has announced."""
         self.serves = False
         """Whether the host knew a leader and reached a majority at the last pulse."""
         self.revision = self.applied_index = self.frames_heard = self.frames_sent = 0
         self.heartbeat_at = float("-inf")
         """When the last heartbeat arrived, by the event loop's clock."""
         self.on_revision: Callable[[int], object] = lambda revision: None
-        self.identity: Identity | None = None
+        self.identity = Identity()
         self.is_new_group = False
         """Whether the host's group does not continue the history that this client has seen."""
         self.notes: deque[frames.Request] = deque()
@@ -164,18 +163,13 @@ class Connection:
         self.successor: Connection | None = None
         """The connection to use next: to the leader, or to a host that has lost this one too."""
 
-    def accepts(self, body: bytes) -> bool:
-        """Return whether the host reads a body of this size. An earlier release would hang up."""
-        return len(body) <= frames.OLD_BODY_BYTES_MAX or self._ws.protocol == frames.LARGE_PROTOCOL
-
     def explain(self, error: QuorateError) -> QuorateError:
         """Return the host's error, with the advice to upgrade if its release is the cause."""
-        error = from_old_host(error) if self.calls is None else error
-        host = f"host {self.host_id!r} runs an earlier release ({self.release})"
         if isinstance(error, Unsupported):
-            return Unsupported(f"{host} that does not support this: upgrade the hosts ({error})")
-        if type(error) is LimitExceeded and self._ws.protocol != frames.LARGE_PROTOCOL:
-            return LimitExceeded(f"{error}; {host}, whose limits can be lower: upgrade the hosts")
+            return Unsupported(
+                f"host {self.host_id!r} runs an earlier release ({self.release}) that does not "
+                f"support this: upgrade the hosts ({error})"
+            )
         return error
 
     async def ask(self, name: str, timeout_s: float, argument: object) -> object:
@@ -262,7 +256,7 @@ class Dialler:
                 "token= must be an admin token of the hosts, as a single line of text"
             )
         self._headers = {} if token is None else {"Authorization": f"Bearer {token.strip()}"}
-        self._headers[frames.NOTICES_HEADER] = self._headers[frames.HEARTBEATS_HEADER] = "1"
+        self._headers |= frames.NOTICE_HEADERS
         name = quote(process_name(), errors="replace")
         self._headers[frames.CLIENT_HEADER] = f"{VERSION} {name}"
         ca = ca and checked_path(ca, "ca=")  # An empty string selects the system's authorities.
@@ -298,7 +292,7 @@ class Dialler:
 
     def _adopt(self, connection: Connection) -> Connection:
         self._last = connection
-        self.group = (connection.identity or Identity()).group or self.group
+        self.group = connection.identity.group or self.group
         return connection
 
     async def replace_if_lost(self, present: Connection, revision: int) -> Connection | None:
@@ -396,7 +390,7 @@ class Dialler:
             self._tls = _system_tls_context(None)
         ws = await self._http.ws_connect(
             f"{'https' if address.tls else 'http'}://{address}{frames.PATH}",
-            protocols=(frames.LARGE_PROTOCOL, frames.PROTOCOL),
+            protocols=frames.PROTOCOLS,
             headers=self._headers,
             ssl=self._tls or True,
             server_hostname=address.name if address.tls else None,
@@ -404,7 +398,9 @@ class Dialler:
         )
         found = Connection(address, ws)
         try:
-            found.on_pulse(await found.ask("pulse", self.silence_s / 2, revision))
+            pulse = await found.ask("pulse", self.silence_s / 2, revision)
+            _check_release(found.release)  # a host announces it before its first answer
+            found.on_pulse(pulse)
             if self._last is not None and found.cluster != self._last.cluster:
                 raise ConfigError(
                     f"it belongs to cluster {found.cluster!r}, not {self._last.cluster!r}"
@@ -419,8 +415,6 @@ class Dialler:
         """Find out whether the host belongs to a new group. Raises `NotCommitted` to skip it."""
         step_s = self.silence_s / 8
         identity = found.identity = identity_of(await found.ask("group.identity", step_s, revision))
-        if identity is None:
-            return
         if self.group and not identity.group:
             raise NotCommitted("it is not a member of any group yet")
         found.is_new_group = identity.went_back or self.group not in ("", identity.group)
@@ -475,11 +469,19 @@ async def _no_redirect(
     return response
 
 
+def _check_release(release: str) -> None:
+    if not frames.is_supported(release):
+        raise _HostTooOld(
+            f"it runs quorate {release or '0.1.0'}, which is too old for a client of {VERSION}: "
+            f"upgrade the hosts to {frames.OLDEST_RELEASE} or later"
+        )
+
+
 def _is_refusal(error: Exception) -> bool:
-    """Whether the host refused the token, or the client refused the host's certificate."""
+    """Whether the host refused the token, or the client the host's certificate or release."""
     if isinstance(error, aiohttp.WSServerHandshakeError):
         return error.status in (401, 403)
-    return isinstance(error, aiohttp.ClientConnectorCertificateError)
+    return isinstance(error, aiohttp.ClientConnectorCertificateError | _HostTooOld)
 
 
 def _explained(error: Exception) -> Exception:

@@ -7,6 +7,7 @@ client reopens a flow control window as it reads the items.
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import codec
@@ -15,20 +16,18 @@ from quorate.core.codec import Malformed
 PATH: Final = "/v1/client"
 PROTOCOL: Final = "quorate.1"
 """The WebSocket subprotocol. An incompatible change to frames or calls needs a new one."""
+PROTOCOLS: Final = (f"{PROTOCOL}.large", PROTOCOL)
+"""Both mean the same here. Release 0.4.0 sends large bodies only under the first."""
+OLDEST_RELEASE: Final = "0.4.0"
+"""Hosts refuse the clients of earlier releases, and clients refuse their hosts."""
 
 BODY_BYTES_MAX: Final = 33 << 20
 """Room for the largest arguments or result of a call."""
-OLD_BODY_BYTES_MAX: Final = 16 << 20
-"""The limit on a connection whose subprotocol is not `LARGE_PROTOCOL`."""
-LARGE_PROTOCOL: Final = "quorate.1.large"
-"""The same as `PROTOCOL`, with bodies up to `BODY_BYTES_MAX`. A client offers both."""
 FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + (17 << 10)
 CALLS_MAX: Final = 50_000
 """The most calls that one client has open on its host, where each takes a few kilobytes."""
 CALLS_BYTES_MAX: Final = 64 << 20
 """The maximum total size of the arguments of those calls."""
-OLD_CALLS_MAX: Final = 10_000
-"""The limit of a host that announces none."""
 WINDOW_BYTES: Final = 256 << 10
 """The flow control window: the unread items of one call can exceed this by one item at most."""
 PIECE_BYTES: Final = 4096
@@ -44,21 +43,18 @@ PIECE, ANSWER, ERROR, DROPPED = 4, 5, 6, 7
 HOSTS, LEAVING = 8, 9
 """Notices, which answer no call. HOSTS: (route, admin addresses of the other members). LEAVING: the
 seconds for which the member still answers; the client should send further calls elsewhere."""
-NOTICES_HEADER: Final = "Quorate-Notices"
-"""Sent by a client that understands notices. Older clients would hang up on one."""
 HEARTBEAT = 10
 """A notice that the host can serve. It spares an idle client its next pulse."""
-HEARTBEATS_HEADER: Final = "Quorate-Heartbeats"
-"""Sent, with `NOTICES_HEADER`, by a client that understands HEARTBEAT."""
+NOTICE_HEADERS: Final = {"Quorate-Notices": "1", "Quorate-Heartbeats": "1"}
+"""A host of 0.4.0 sends notices only to a client that sends these."""
 CLIENT_HEADER: Final = "Quorate-Client"
-"""The client's release, a space, and its percent-encoded name. Such a client announces its
-workers."""
+"""The client's release, a space, and its percent-encoded name."""
 ABOUT = 11
-"""The first frame to a client that announces 0.2.0 or later: a map with the host's `release`,
-the names of its `calls`, and its `calls_max`. Later releases may add keys."""
+"""The first frame to a client: a map with the host's `release`, the names of its `calls`, and its
+`calls_max`. Later releases may add keys."""
 PATIENT_OPTION: Final = "stream"
 """The option whose presence makes a client's ask `PATIENT`. Its value is `WAIT_S` in
-milliseconds. Earlier releases refuse new options, but ignore this value in an ask."""
+milliseconds."""
 REPLIES: Final = (PIECE, ANSWER, ERROR, DROPPED, HOSTS, LEAVING, HEARTBEAT, ABOUT)
 
 
@@ -83,6 +79,16 @@ class Reply(NamedTuple):
     revision: int
     applied_index: int
     body: bytes
+
+
+def is_supported(release: str) -> bool:
+    """Return whether an announced release is `OLDEST_RELEASE` or later. The first announce none."""
+    return _numbers(release) >= _numbers(OLDEST_RELEASE)
+
+
+def _numbers(release: str) -> list[int]:
+    match = re.match(r"([0-9]{1,9})\.([0-9]{1,9})", release)
+    return [int(number) for number in match.groups()] if match else []
 
 
 def route_of(client: Any, member: Any) -> list[Any]:

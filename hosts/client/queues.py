@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from quorate.core.errors import (
-    JobLost,
-    NotCommitted,
     NotFound,
     OutcomeUnknown,
     Overloaded,
@@ -20,11 +17,9 @@ from quorate.core.errors import (
     Stopped,
     StorageFailed,
     Unavailable,
-    Unsupported,
     UsageError,
 )
 from quorate.core.group.crash_suspect_lock import CrashIsolation
-from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.hosts.client.subscriptions import wait_for
@@ -32,25 +27,9 @@ from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View, put_outcome
 from quorate.hosts.queues.workers import Workers
 
-log = logging.getLogger("quorate.queues")
-
-OLD_HOST_S: Final = 1.0
-"""The longest wait before a job is handed back to a host of an earlier release, which ignores the
-delay."""
-OLD_TAKE_S: Final = 0.25
-"""How long one request waits for a job on such a host. Results wait for that request."""
-OLD_TAKES_MAX: Final = 32
-"""How many jobs are requested from such a host at once."""
 ANNOUNCE_S: Final = 20.0
 """How often the host is told that `take()` is still in use. See `consumers.KEPT_S`."""
 ANNOUNCE_AGAIN_S: Final = 2.0
-
-
-def _too_old(what: str) -> NotCommitted:
-    return NotCommitted(
-        f"{what} needs a release that supports it, and this client's host runs an earlier one: "
-        "upgrade the hosts, and repeat the call. Nothing was changed"
-    )
 
 
 class RemoteJobs:
@@ -58,8 +37,6 @@ class RemoteJobs:
 
     def __init__(self, transport: RemoteTransport, suspects: CrashIsolation | None = None) -> None:
         link = self._link = transport.link
-        self._old: object = False
-        """The last connection to a host whose release does not support `exchange`."""
         self.workers = Workers(transport, self, suspects)
         self._announcing: asyncio.Task[None] | None = None
         self._is_outdated = asyncio.Event()
@@ -94,7 +71,7 @@ class RemoteJobs:
                 await self._link.read("jobs.announce", CALL_S, registry.process, rows)
             except (Unavailable, Overloaded):
                 again_s = ANNOUNCE_AGAIN_S
-            except QuorateError:  # a host of an earlier release, or a token that only reads
+            except QuorateError:  # such as for a token that only reads
                 again_s = None
             with suppress(TimeoutError):
                 async with asyncio.timeout(again_s):
@@ -109,65 +86,29 @@ class RemoteJobs:
             raise OutcomeUnknown(f"{name}: {error}") from error
 
     async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> int:
-        """See `Jobs.set_rules`. A host of an earlier release cannot store `Retry.on`."""
-        try:
-            return await self._change("jobs.set_rules", left_s, queue, rules) or 0
-        except Unsupported:
-            known = {key: one for key, one in rules.items() if key not in ("on", "stages_on")}
-            if known.get("key_limit"):
-                raise _too_old("key_limit=") from None
-            known.pop("key_limit", None)  # such a host has no limit
-            if known == rules:
-                raise
-            await self._change("jobs.set_rules", left_s, queue, known)
-            if rules.keys() & {"on", "stages_on"}:
-                log.warning(
-                    "queue %r: the host runs an earlier release and cannot store Retry(on=); pass "
-                    "the same retry= to every worker",
-                    queue,
-                )
-            return 0
+        """See `Jobs.set_rules`."""
+        return await self._change("jobs.set_rules", left_s, queue, rules)
 
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
     ) -> View | None:
-        """See `Jobs.put`. Every release has `jobs.put`, which takes only the basic options."""
-        if not options.is_basic or (options.declared and not self._is_old()):
-            try:  # a single job that has no room raises `Overloaded`
-                sent = queue, [(id_, data)], tuple(options)
-                _, known = put_outcome(await self._link.change("jobs.put_many", left_s, *sent))
-                return known[0] if known else None
-            except Unsupported:
-                self._old = self._link.connection
-            if not options.is_basic:
-                raise _too_old("a job with key= or expires=")
+        """See `Jobs.put`. The call `jobs.put` takes only the basic options."""
+        if not options.is_basic:  # a single job that has no room raises `Overloaded`
+            _, known = put_outcome(await self.put_many(left_s, queue, [(id_, data)], options))
+            return known[0] if known else None
         basic = options.priority, options.delay_s, options.carried
         return await self._link.change("jobs.put", left_s, queue, id_, data, basic)
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], options: PutOptions
     ) -> int | tuple[int, list[View]]:
-        return await self._new_call(
-            "put_many()", "jobs.put_many", left_s, queue, jobs, tuple(options)
-        )
+        return await self._link.change("jobs.put_many", left_s, queue, jobs, tuple(options))
 
     async def purge(self, left_s: float, queue: str, status: str, after: Any, delete: bool) -> Any:
-        what = "delete()" if delete else "purge()"
-        return await self._new_call(what, "jobs.purge", left_s, queue, status, after, delete)
-
-    async def _new_call(self, what: str, name: str, left_s: float, *args: Any) -> Any:
-        """Send a change that hosts of earlier releases lack. They cause `NotCommitted`."""
-        try:
-            return await self._link.change(name, left_s, *args)
-        except Unsupported:
-            self._old = self._link.connection
-        raise _too_old(what)
+        return await self._link.change("jobs.purge", left_s, queue, status, after, delete)
 
     async def get(self, left_s: float, queue: str, id_: str) -> View:
         return await self._link.read("jobs.get", left_s, queue, id_)
-
-    def _is_old(self) -> bool:
-        return self._old is self._link.connection
 
     @property
     def fresh_since(self) -> float:
@@ -175,36 +116,17 @@ class RemoteJobs:
         return self._link.fresh_since
 
     async def turn(self, queue: str, stage: int, waiter: int) -> Turn:
-        """See `Waits.turn`. On an old host, `exchange` waits for a job instead."""
-        if not self._is_old():
-            try:
-                return await wait_for(self._link, "jobs.turn", queue, stage, waiter)
-            except Unsupported:
-                self._old = self._link.connection
-        return job_commands.FIRST
+        """See `Waits.turn`."""
+        return await wait_for(self._link, "jobs.turn", queue, stage, waiter)
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> list[View]:
         """See `Jobs.exchange`."""
-        if not self._is_old():
-            try:
-                sent, jobs = (left_s, queue, list(reports)), None
-                if take and take.stage_names:
-                    with suppress(Unsupported):  # on an earlier release, the position decides
-                        jobs = await self._change("jobs.exchange_named", *sent, tuple(take))
-                if jobs is None:
-                    jobs = await self._change("jobs.exchange", *sent, take and take[:-1])
-                return [one for job in jobs if (one := await self._whole(left_s, queue, job))]
-            except Unsupported:
-                self._old = self._link.connection
-        ends = (self.settle(left_s, queue, one[0], one[1], one[2:]) for one in reports)
-        for end in await asyncio.gather(*ends, return_exceptions=True):
-            if end is not None and not isinstance(end, JobLost):
-                raise end
-        if take is None or not take.count or take.id:
-            return []
-        return await self._take_from_old_host(queue, take)
+        jobs = await self._change(
+            "jobs.exchange", left_s, queue, list(reports), take and tuple(take)
+        )
+        return [whole for job in jobs if (whole := await self._whole(left_s, queue, job))]
 
     async def _whole(self, left_s: float, queue: str, job: View) -> View | None:
         """Fetch a job that did not fit the answer. Return None if it is lost already."""
@@ -216,38 +138,8 @@ class RemoteJobs:
                 return whole
         return None
 
-    async def _take_from_old_host(self, queue: str, take: Take) -> list[View]:
-        link, asked = self._link, (queue, take.stage, take.ttl_ms / 1000)
-        calls = [
-            link.send(link.make("jobs.take", CALL_S, lasts=True), asked)
-            for _ in range(min(take.count, OLD_TAKES_MAX))
-        ]
-        ends = [call.over for call in calls]
-        await asyncio.wait(ends, timeout=OLD_TAKE_S, return_when=asyncio.FIRST_COMPLETED)
-        for call in calls:
-            call.cancel()  # a job that is already on its way still arrives
-        await asyncio.wait(ends)
-        answers = [call.answer for call in calls if not call.answer.cancelled()]
-        errors = [error for answer in answers if (error := answer.exception()) is not None]
-        jobs = [answer.result() for answer in answers if answer.exception() is None]
-        if errors and not jobs:
-            if not isinstance(errors[0], Unavailable):
-                raise errors[0]
-            await asyncio.sleep(OLD_TAKE_S)
-        return jobs
-
     async def settle(
         self, left_s: float, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]
     ) -> None:
         """See `Jobs.settle`."""
-        if not self._is_old():
-            try:
-                return await self._change("jobs.report", left_s, queue, id_, token, verdict)
-            except Unsupported:
-                self._old = self._link.connection
-        verb, payload = verdict
-        if verb == "decline" or (verb == "release" and payload):
-            await asyncio.sleep(OLD_HOST_S if verb == "decline" else min(payload, OLD_HOST_S))
-            verb, payload = "release", None
-        verb = "done" if verb == "finish" else verb
-        return await self._change("jobs.settle", left_s, queue, id_, token, (verb, payload))
+        await self._change("jobs.report", left_s, queue, id_, token, verdict)

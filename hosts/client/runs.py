@@ -132,16 +132,14 @@ class RemoteRun(Run[R]):
 
     def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:
         check_channel(channel)
-        stream = (self.id, channel) if channel else self.id  # earlier releases take only an ID
+        stream = (self.id, channel) if channel else self.id
         return cast(
             RunPieces, RemoteStream(self._transport.link, "run.pieces", stream, cursor=after)
         )
 
 
 def _schedule(row: Any) -> Schedule:
-    """Join a schedule with the attributes that are not part of its tuple. Old hosts send none."""
-    if isinstance(row, Schedule):
-        return row
+    """Join a schedule with the attributes that are not part of its tuple."""
     schedule, attributes = row
     cast("dict[str, Any]", vars(schedule)).update(attributes)
     return schedule
@@ -178,7 +176,7 @@ class RemoteRuns(Runs):
         named = change.get("request_id") or taken.options.get("request_id")
         change["request_id"] = named or f"{self._transport.rng.getrandbits(80):020x}"
         key, limit = check_key(key, key_limit)
-        if key:  # a call of its own, which a host of an earlier release refuses
+        if key:
             limits = key, limit or taken.known.key_limit_runs or None
             id_, heard = await self._order("runs.start_keyed", taken, change, delay, *limits)
         else:
@@ -251,7 +249,7 @@ class RemoteRuns(Runs):
         link, query = self._transport.link, Query(pattern, status, agent, since, until, order)
 
         async def read(after: str) -> Page[Run[Any]]:
-            if query == Query(pattern, status):  # hosts of every release know this call
+            if query == Query(pattern, status):  # only this call returns a cursor
                 rows, *more = await link.read(
                     "runs.list", link.timeout_s, pattern, status, after, limit
                 )

@@ -13,7 +13,7 @@ from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.error_logging import FailureLog, PersistentErrors
-from quorate.core.errors import Unsupported, UsageError
+from quorate.core.errors import UsageError
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.request_id_release import FORGET_TIMEOUT_S
@@ -31,9 +31,6 @@ from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-NEWER_READS = {"kv_many": "kv.get_many", "kv_page_reverse": "kv.range(reverse=True)"}
-"""The reads that hosts of earlier releases refuse, with the calls that make them."""
-
 
 class RemoteTransport:
     """The `GroupTransport` of a client."""
@@ -50,8 +47,6 @@ class RemoteTransport:
         self.failures = FailureLog(self.scheduler)
         self.waiting_updates: dict[Any, Any] = {}
         self.large = LargeValueTransfer(self)
-        self._has_time_in = -1
-        """The value of `group_changes` when a host last confirmed that there is cluster time."""
 
     @property
     def leader(self) -> str | None:
@@ -74,9 +69,7 @@ class RemoteTransport:
         return self.rng.getrandbits(ID_BITS) or 1
 
     def may_use(self, version: int) -> bool:
-        # The host refuses a command that the group does not support. A comparison looks the same
-        # in every version, however, so only a host of this release can be left to adapt it.
-        return version < commands.DICT_ORDER_VERSION or self.link.host_adapts_comparisons
+        return True
 
     def seconds(self, timeout: float | None) -> float:
         return self.link.timeout_s if timeout is None else check_timeout(timeout)
@@ -85,19 +78,12 @@ class RemoteTransport:
         """Send a request that changes nothing, with a caller's timeout or the default."""
         return self.link.read(name, self.seconds(timeout), *args)
 
-    async def read_time_ms(self, timeout: float | None) -> int | None:
-        """Return the cluster time, or None if the group has none."""
-        try:
-            return await self.link.read("group.time", self.seconds(timeout))
-        except Unsupported:  # a host of an earlier release
-            return None
+    async def read_time_ms(self, timeout: float | None) -> int:
+        """Return the cluster time."""
+        return await self.link.read("group.time", self.seconds(timeout))
 
-    async def ttl_start_ms(self, timeout: float | None) -> int | None:
-        """Return 0, which the host replaces by its time; None if the group has no cluster time."""
-        if self._has_time_in != self.group_changes:
-            if await self.read_time_ms(timeout) is None:
-                return None
-            self._has_time_in = self.group_changes
+    async def ttl_start_ms(self, timeout: float | None) -> int:
+        """Return 0, which the host replaces by its time."""
         return 0
 
     async def propose(
@@ -111,11 +97,7 @@ class RemoteTransport:
     async def read(
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T:
-        name = query.__name__
-        try:
-            return await self.link.read("group.read", self.seconds(timeout), level, name, args)
-        except Unsupported as error:
-            raise Unsupported(f"{NEWER_READS.get(name, name)}: {error}") from error
+        return await self.ask("group.read", timeout, level, query.__name__, args)
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         return RemoteWatch(self, space, prefix, namespace=namespace, first=first)
@@ -162,7 +144,7 @@ class RemoteTransport:
             self.once.tracker.forget_soon(self._forget, name)
 
     def _forget(self, records: list[bytes | str]) -> None:
-        """Release request keys and IDs. Nobody awaits the answer, since an old host refuses."""
+        """Release request keys and IDs. Nobody awaits the answer, since they also expire."""
         self.link.send(self.link.make("group.forget", FORGET_TIMEOUT_S), (records,))
 
 

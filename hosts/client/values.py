@@ -6,7 +6,6 @@ Decoding creates only the classes in `RECORDS` and `core.errors`. Every non-scal
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -17,15 +16,12 @@ from quorate.core.errors import (
     AgentError,
     LimitExceeded,
     QuorateError,
-    Unreadable,
     Unsupported,
     UsageError,
 )
-from quorate.core.old_releases import UNSUPPORTED
 from quorate.core.pagination import Page
 from quorate.core.typed.details import MarkedValue
-from quorate.core.value_checks import has_naive_time
-from quorate.hosts.client.frames import BODY_BYTES_MAX, OLD_BODY_BYTES_MAX
+from quorate.hosts.client.frames import BODY_BYTES_MAX
 from quorate.hosts.model.durable import TakenBack
 from quorate.hosts.model.envelope import error_of, error_parts
 
@@ -58,41 +54,22 @@ DETAILS: Final = (
 PARTS_DEPTH_MAX: Final = 12
 """Anything that is nested deeper is encoded as a plain value."""
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
+UNSUPPORTED: Final = "unsupported"
+"""The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
 
 
-Encode = Callable[[object], bytes]
-
-
-def encode_without_naive_time(value: object) -> bytes:
-    """Encode a value for a client up to 0.2.0, which would hang up on a naive datetime."""
-    data = codec.encode_value(value)
-    if codec.NAIVE_TIME.search(data) and has_naive_time(codec.decode_value(data)):
-        raise Unreadable(
-            "the value has a datetime without a time zone, which this client's release cannot "
-            "read: upgrade the client"
-        )
-    return data
-
-
-def pack(
-    value: object,
-    what: str,
-    *,
-    is_for_old_client: bool = False,
-    encode: Encode = codec.encode_value,
-) -> bytes:
+def pack(value: object, what: str) -> bytes:
     """Encode a body. Raises `UsageError`, or `LimitExceeded` with `what` in its message."""
-    body = codec.dumps(_packed(value, 0, encode))
-    bytes_max = OLD_BODY_BYTES_MAX if is_for_old_client else BODY_BYTES_MAX
-    if len(body) > bytes_max:
+    body = codec.dumps(_packed(value, 0))
+    if len(body) > BODY_BYTES_MAX:
         raise LimitExceeded(
-            f"{what}: {len(body)} bytes exceed the limit of {bytes_max} for one message "
+            f"{what}: {len(body)} bytes exceed the limit of {BODY_BYTES_MAX} for one message "
             "between a client and a host; for a list, give a smaller limit="
         )
     return body
 
 
-def _packed(value: Any, depth: int, encode: Encode) -> Any:
+def _packed(value: Any, depth: int) -> Any:
     kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
     if kind in _SCALARS:
         return value
@@ -100,29 +77,27 @@ def _packed(value: Any, depth: int, encode: Encode) -> Any:
     has_parts = kind is tuple or kind is list or RECORDS.get(name) == kind.__module__
     if has_parts and depth < PARTS_DEPTH_MAX:
         # Most parts are scalars, which are not worth a call each.
-        return [name] + [
-            one if type(one) in _SCALARS else _packed(one, depth + 1, encode) for one in value
-        ]
+        return [name] + [one if type(one) in _SCALARS else _packed(one, depth + 1) for one in value]
     if kind is Page:
-        return _packed(list(value), depth, encode)
+        return _packed(list(value), depth)
     if kind is TakenBack:
         return ["TakenBack", value.pieces]
     if isinstance(value, QuorateError):
-        return _packed_error(value, depth, encode)
+        return _packed_error(value, depth)
     if kind is MarkedValue:
-        return ["value", encode(value), "marked"]  # earlier releases ignore the third part
-    return ["value", encode(value)]
+        return ["value", codec.encode_value(value), "marked"]
+    return ["value", codec.encode_value(value)]
 
 
-def _packed_error(error: QuorateError, depth: int, encode: Encode) -> list[Any]:
-    if type(error) is Unsupported:  # the old releases know only its base class
+def _packed_error(error: QuorateError, depth: int) -> list[Any]:
+    if type(error) is Unsupported:
         return ["error", error_parts(UsageError(str(error))), {UNSUPPORTED: True}]
     parts = error_parts(error)
     details: dict[str, Any] = {}
     if not isinstance(error, AgentError):
         for name in vars(error).keys() & DETAILS:
             with suppress(UsageError):  # send the error even if a detail cannot be encoded
-                details[name] = _packed(getattr(error, name), depth + 1, encode)
+                details[name] = _packed(getattr(error, name), depth + 1)
     return ["error", parts, details]
 
 

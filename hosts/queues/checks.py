@@ -7,7 +7,6 @@ from typing import Any, Final
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, Unsupported, UsageError
 from quorate.core.machine.jobs.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
-from quorate.core.old_releases import NO_QUEUE_OPTION
 from quorate.hosts.user_code.value_validation import check_id
 
 NAME_BYTES_MAX: Final = 128
@@ -100,5 +99,5 @@ def rules(given: dict[str, Any]) -> dict[str, Any]:
             for on in value:
                 rules({"on": on})
         else:
-            raise Unsupported(f"{NO_QUEUE_OPTION} {key!r:.60}")
+            raise Unsupported(f"a queue has no option {key!r:.60}")
     return given

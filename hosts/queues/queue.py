@@ -129,7 +129,6 @@ class Queue(Generic[V]):
         ]
         self._ref = QueueRef(way, jobs, name, check_type(type) or object)
         rules: dict[str, Any] = {"ttl_s": ttl, "jobs_max": jobs_max, "key_limit": key_limit}
-        # `on` and `stages_on` are sent only if they are used: earlier releases refuse them.
         if self._retry is not None:
             rules |= zip(
                 ("tries", "delay_s", "delay_max_s"), _tries(self._retry) or (), strict=True
@@ -625,7 +624,7 @@ async def purge_for_http(
     """Purge or delete a queue. A repeated request ID keeps the jobs put since its first use."""
     ref, start = queue._ref, ""  # pyright: ignore[reportPrivateUsage]
     if request_id is not None:
-        start = await ref.jobs.purge_start(timeout, ref.name, delete)
+        start = await ref.jobs.purge_start(timeout, ref.name)
         thing = f"queue.purge.start\0{ref.name}\0{status}\0{delete}"
         start = await ref.transport.once.first(thing, request_id, start, timeout)
     return await queue._purge(status, timeout, delete=delete, start=start)  # pyright: ignore[reportPrivateUsage]

@@ -15,8 +15,8 @@ CALL_S: Final = 5.0
 View = dict[str, Any]
 """id, status, stage, token, failures, errors, carried, and `data`: the encoded value or result,
 or the reference to a large one.
-Hosts of this release add the key, if any, and `on` and `tries` of its `QueueRules`. For a job whose
-worker has died before they add deaths, is_suspect and revision."""
+It also has the key, if any, and `on` and `tries` of its `QueueRules`. A job whose worker has died
+before also has deaths, is_suspect and revision."""
 Report = tuple[str, int, Verb, Any]
 """The job's ID, its token, the verb, and what comes with the verb."""
 Turn = int | list[View]
@@ -38,8 +38,8 @@ class PutOptions(NamedTuple):
 
     @property
     def is_basic(self) -> bool:
-        """Whether the job has only options that every release supports."""
-        return self == PutOptions(self.priority, self.delay_s, self.carried, declared=self.declared)
+        """Whether the put has no options but a priority, a delay and a trace context."""
+        return self == PutOptions(self.priority, self.delay_s, self.carried)
 
 
 class Source(Protocol):

@@ -30,7 +30,7 @@ STORE = "st"
 """The type of every message between stores."""
 REPORT = "report"
 HOLDERS = "holders"
-"""The field of a report with `Rebalancer.absent_holders`. Earlier releases omit it."""
+"""The field of a report with `Rebalancer.absent_holders`. It is omitted if there are none."""
 
 
 class StoreHost(Protocol):

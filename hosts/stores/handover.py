@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 from quorate.core.clock import NO_TIMER
-from quorate.core.errors import QuorateError, Timeout, UsageError
+from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.rpc import Reply, answer
 from quorate.hosts.model.departure import Phase
 from quorate.hosts.runtime.runtime import Runtime
@@ -85,8 +85,6 @@ class HandOver:
             return
         try:
             await runtime.group.requests.ask(host_id, HAND_OVER, [timeout_s], timeout_s)
-        except UsageError:
-            return  # a host of an earlier release does not know the request
         except QuorateError as error:
             raise Timeout(
                 f"host {host_id!r} was not removed, because some keys of stores exist only there: "

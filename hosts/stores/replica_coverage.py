@@ -1,7 +1,7 @@
 """Finds the stores that would have keys or updates without a reachable copy if a host stopped.
 
-It relies on the ring and on the progress reports that the stores of every release exchange. Every
-member reports a sequence number for each writer, even for keys that the member does not own.
+It relies on the ring and on the progress reports that the stores exchange. Every member reports
+a sequence number for each writer, even for keys that the member does not own.
 """
 
 from __future__ import annotations

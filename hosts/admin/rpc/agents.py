@@ -11,8 +11,7 @@ from typing import Any, Final, TypedDict
 
 from quorate.core import tracing
 from quorate.core.errors import MailboxFull, UnknownClass, Unsupported, UsageError
-from quorate.core.machine.commands import FOLLOWS_VERSION, Policy
-from quorate.core.old_releases import NO_MESSAGE_OPTION, WITHOUT_NAIVE_TIME
+from quorate.core.machine.commands import Policy
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import Retry
 from quorate.core.tasks import retrieve_error
@@ -88,7 +87,7 @@ def opened(
         options: dict[str, Any] = {key: OPTIONS[key](value) for key, value in given.items()}
     except (KeyError, TypeError, OverflowError) as error:
         kind = Unsupported if isinstance(error, KeyError) else UsageError
-        raise kind(f"{NO_MESSAGE_OPTION}: {given!r:.200}") from error
+        raise kind(f"a message cannot have these options: {given!r:.200}") from error
     for key in options.keys() & ("timeout", "kept_s", "method_s"):
         options[key] = min(options[key], SECONDS_MAX)
     known = options[KNOWN] = ProxyTypeInfo(PASS_THROUGH, None, options.pop("method_s", None))
@@ -109,8 +108,6 @@ async def ask(call: Call, message: Message) -> tuple[Any, bool]:
     if (wait_ms := options.pop(PATIENT_OPTION, None)) is not None:
         options[PATIENT] = True
         options[WAIT_S] = min(wait_ms, 1000 * SECONDS_MAX) / 1000
-    if FOLLOWS in options and call.host.runtime.group.machine.command_version < FOLLOWS_VERSION:
-        raise Unsupported(f"{NO_MESSAGE_OPTION}: {FOLLOWS}")  # an old host would ignore it
     if "timeout" in options:
         options["timeout"] = call.left_s
     sent = call.host.runtime.agents.parts.calls.ask(name, method, args, kwargs, options)
@@ -121,10 +118,7 @@ async def ask(call: Call, message: Message) -> tuple[Any, bool]:
         await asyncio.wait([answer])
     except asyncio.CancelledError:
         sent.cancel()  # The client still receives the cancelled turn's outcome.
-    result = await answer
-    if GUARANTEED in message[3] and call.client.release in WITHOUT_NAIVE_TIME:
-        result = None  # A tell ignores its result, but an unreadable one would dead-letter it.
-    return result, sent.degraded
+    return await answer, sent.degraded
 
 
 async def tell(call: Call, message: Message) -> None:

@@ -24,11 +24,9 @@ from quorate.core.errors import (
     Overloaded,
     QuorateError,
     RemovedFromCluster,
-    Unreadable,
     Unsupported,
 )
 from quorate.core.group.applied_signal import AppliedSignal
-from quorate.core.old_releases import NO_CALL, OLD_RELEASE, WITHOUT_NAIVE_TIME
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.version import VERSION
 from quorate.hosts.admin.rpc.call import Call, checked
@@ -36,7 +34,7 @@ from quorate.hosts.admin.rpc.dispatch import dispatch_table
 from quorate.hosts.admin.rpc.group import pulse_answer
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ReplyBacklog
-from quorate.hosts.client.values import encode_without_naive_time, pack, unpack
+from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.health.client_registry import ConnectedClient
 from quorate.hosts.host import Host
 from quorate.hosts.membership.client_redirect import admin_address
@@ -63,15 +61,18 @@ PLAIN_PULSE: Final = pack((0,), "a pulse")
 
 
 class CallHandler:
-    """Serves one client. `on_order(name, result)` is called after each write or forbidden call."""
+    """Serves one client. `on_order(name, result)` is called after each write or forbidden call.
 
-    def __init__(self, host: Host, role: Role, on_order: Callable[[str, str], None]) -> None:
+    For `route`, see `frames.route_of`.
+    """
+
+    def __init__(
+        self, host: Host, role: Role, route: list[Any], on_order: Callable[[str, str], None]
+    ) -> None:
         self._host = host
         self._role: Role = role
         self._on_order = on_order
         self.client = ConnectedClient(host.runtime.group.clock.monotonic, role)
-        self.is_old = False
-        """Whether the client would hang up on a frame over `OLD_BODY_BYTES_MAX`."""
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
         self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
         """(whether the frame waits its turn, its number, the frame)"""
@@ -84,7 +85,7 @@ class CallHandler:
         self._sending_since, self._sending_bytes = self._now(), 0
         self._open_bytes = self._unsent_bytes = self._deferred_bytes = 0
         self._changing: set[asyncio.Task[Any]] = set()
-        self._route: list[Any] | None = None
+        self._route = route
         self._addresses: list[bytes] | None = None
 
     def on_frame(self, data: object) -> None:
@@ -122,27 +123,18 @@ class CallHandler:
         return data
 
     def announce(self) -> None:
-        """Tell the client this host's release and calls, unless its release would hang up."""
-        if self.client.release not in ("", OLD_RELEASE):
-            about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
-            self._send(frames.ABOUT, NOTICE, about)
-
-    def enable_notices(self, route: list[Any]) -> None:
-        """Note that the client supports `HOSTS` and `LEAVING`. For `route`, see
-        `frames.route_of`.
-        """
-        self._route = route
+        """Tell the client this host's release and calls."""
+        about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
+        self._send(frames.ABOUT, NOTICE, about)
 
     async def send_away(self, grace_s: float) -> None:
         """Tell the client to use another host, and return when the connection may be closed.
 
-        A client that supports this disconnects once it has its responses. An older client keeps
-        sending calls, so only the calls that are open now are awaited.
+        The client disconnects by itself once it has its responses.
         """
-        if self._route is not None:
-            self._tell_addresses(other_addresses(self._host))
-            self._send(frames.LEAVING, NOTICE, float(grace_s))
-            await asyncio.sleep(LEAVE_S)
+        self._tell_addresses(other_addresses(self._host))
+        self._send(frames.LEAVING, NOTICE, float(grace_s))
+        await asyncio.sleep(LEAVE_S)
         if self._changing:
             await asyncio.wait(self._changing)
         while not self._unsent.empty():
@@ -163,7 +155,7 @@ class CallHandler:
             )
 
     def _begin(self, request: frames.Request) -> None:
-        if request.name == "pulse" and self._route is not None:
+        if request.name == "pulse":
             self._tell_addresses(other_addresses(self._host))
         if request.name == "pulse" and request.body == PLAIN_PULSE:
             with suppress(QuorateError):  # the general path reports the error
@@ -201,7 +193,7 @@ class CallHandler:
     async def _serve(self, call: Call, request: frames.Request) -> Any:
         host, name = self._host, request.name
         if name not in CALLS:
-            raise Unsupported(f"host {host.id!r} {NO_CALL} {name!r}: is its release older?")
+            raise Unsupported(f"host {host.id!r} knows no call {name!r}: is its release older?")
         host.check()
         function, changes, role = CALLS[name]
         demand(role, self._role, f"a change ({name})")
@@ -246,11 +238,8 @@ class CallHandler:
         is_urgent: bool = False,
     ) -> int:
         """Queue a frame and return its body size, or raise the error to send instead."""
-        lacks_naive_time = self.client.release in WITHOUT_NAIVE_TIME
-        encode = encode_without_naive_time if lacks_naive_time else codec.encode_value
         try:
-            what = f"the answer to {request.name}"
-            body = pack(value, what, is_for_old_client=self.is_old, encode=encode)
+            body = pack(value, f"the answer to {request.name}")
             waits = self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always
             may_wait = waits and kind != frames.PIECE and _changes(request)
             if waits and not (may_wait and self._deferred_bytes < DEFERRED_BYTES_MAX):
@@ -258,11 +247,6 @@ class CallHandler:
                     f"{self._unsent_bytes} bytes of responses are waiting for this client",
                     retry_after=FULL_RETRY_AFTER_S,
                 )
-        except Unreadable as error:
-            # Unlike `OutcomeUnknown`, this is not retried, which could never succeed.
-            if _changes(request):
-                error.outcome = "applied" if kind == frames.ANSWER else "unknown"
-            raise
         except QuorateError as error:
             # The write may have been applied, so the client must not take this for a refusal.
             if _changes(request):

@@ -2,7 +2,7 @@
 
 It passes through the same middleware as every operation, and counts towards the connection limit
 for watches. A client that stays silent or sends a malformed frame is disconnected, and its state is
-released.
+released. A client of a release before `frames.OLDEST_RELEASE` is refused.
 """
 
 from __future__ import annotations
@@ -15,8 +15,16 @@ from urllib.parse import unquote
 
 from aiohttp import WSMsgType, web
 
-from quorate.core.errors import Forbidden, Overloaded, QuorateError, Stopped, UsageError
+from quorate.core.errors import (
+    ConfigError,
+    Forbidden,
+    Overloaded,
+    QuorateError,
+    Stopped,
+    UsageError,
+)
 from quorate.core.tasks import start_task
+from quorate.core.version import VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import prepare
 from quorate.hosts.admin.audit import TRACE
@@ -27,9 +35,12 @@ from quorate.hosts.admin.streams import OF_A_CLIENT, OPEN
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
 from quorate.hosts.client import frames
+from quorate.hosts.client.values import pack
 from quorate.hosts.health.client_registry import ConnectedClient
 
 SILENT_S: Final = 60.0
+REFUSAL_S: Final = 5.0
+"""How long a client that is too old gets to make its first call and to read the refusal."""
 FRAMES_AT_ONCE: Final = 64
 """Yield to the event loop after this many frames."""
 NAME_CHARS_MAX: Final = 300
@@ -42,7 +53,7 @@ HEARTBEATS: Final = web.AppKey("heartbeats", Heartbeats)
 
 async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamResponse:
     ws = web.WebSocketResponse(
-        protocols=(frames.LARGE_PROTOCOL, frames.PROTOCOL),
+        protocols=frames.PROTOCOLS,
         max_msg_size=frames.FRAME_BYTES_MAX,
         receive_timeout=SILENT_S,
         compress=False,
@@ -67,7 +78,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             trace.order(request, name.partition(" ")[0], f"a client's {name}{with_token}", end)
 
     call.host.check()
-    request_handler = CallHandler(call.host, call.role, on_order)
+    request_handler = CallHandler(call.host, call.role, _route_of(request), on_order)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     sender = start_task(
         asyncio.get_running_loop(), _send_frames(ws, request_handler), name="client writer"
@@ -82,9 +93,6 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
                 )
             )
 
-    if frames.NOTICES_HEADER in request.headers and (transport := request.transport):
-        info = transport.get_extra_info
-        request_handler.enable_notices(frames.route_of(info("peername"), info("sockname")))
     task.set_name(OF_A_CLIENT)
     streams.add(task)
     request.app[CLIENTS][task] = redirect
@@ -96,13 +104,14 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             if request.transport is not None:  # replies then wait where they can be measured
                 prepare(request.transport.get_extra_info("socket"))
             _identify(request_handler.client, request)
+            if not frames.is_supported(release := request_handler.client.release):
+                refusal = _too_old(release, call.host.id)
+                trace.refused(request, str(refusal))
+                await _refuse_first_call(ws, refusal)
+                return ws
             request_handler.announce()
-            request_handler.is_old = ws.ws_protocol != frames.LARGE_PROTOCOL
             call.host.survey.clients.on_connected(request_handler.client)
-            if all(
-                one in request.headers for one in (frames.NOTICES_HEADER, frames.HEARTBEATS_HEADER)
-            ):
-                request.app[HEARTBEATS].add(request_handler)
+            request.app[HEARTBEATS].add(request_handler)
             await _receive_frames(ws, request_handler)
     except QuorateError as error:
         trace.refused(request, str(error))
@@ -118,6 +127,30 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         await request_handler.close()
     # If the client left before the handshake, aiohttp cannot close the unopened WebSocket.
     return ws if is_open else web.Response(status=400)
+
+
+def _route_of(request: web.Request) -> list[Any]:
+    return frames.route_of(request.get_extra_info("peername"), request.get_extra_info("sockname"))
+
+
+def _too_old(release: str, host_id: str) -> ConfigError:
+    return ConfigError(
+        f"a client of quorate {release or '0.1.0':.40} is too old for host {host_id!r}, which runs "
+        f"{VERSION}: upgrade the client to {frames.OLDEST_RELEASE} or later"
+    )
+
+
+async def _refuse_first_call(ws: web.WebSocketResponse, refusal: ConfigError) -> None:
+    """Answer the pulse with which every client begins by `refusal`.
+
+    A client shows the text of this error and stops connecting. Of an HTTP error, it would show
+    only the status.
+    """
+    async with asyncio.timeout(REFUSAL_S):
+        pulse = frames.read_request((await ws.receive()).data)
+        reply = frames.Reply(frames.ERROR, pulse.id, 0, 0, pack(refusal, "a refusal"))
+        await ws.send_bytes(frames.write(reply))
+        await ws.receive()  # the client hangs up when it has read the refusal
 
 
 def _identify(client: ConnectedClient, request: web.Request) -> None:

@@ -23,7 +23,6 @@ from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
-from quorate.core.old_releases import NO_READ
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
 from quorate.hosts.api.leases import check_leases
@@ -128,7 +127,7 @@ async def read_time(call: Call) -> int | None:
 
 async def read(call: Call, level: str, name: str, raw_args: Any) -> Any:
     if name not in READS:
-        raise Unsupported(f"{NO_READ} {name!r:.60}")
+        raise Unsupported(f"a client cannot read {name!r:.60}")
     query, namespace_at = READS[name]
     args = checked(query, raw_args, name)
     if namespace_at is not None:

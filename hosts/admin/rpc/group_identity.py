@@ -1,7 +1,4 @@
-"""Tells a client which group this host belongs to, so that it detects a restore or a wipe.
-
-This is a separate call because released clients accept no extra field in a pulse.
-"""
+"""Tells a client which group this host belongs to, so that it detects a restore or a wipe."""
 
 from __future__ import annotations
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import nullcontext
 from typing import Any, Final
 
 from quorate.core.machine.jobs.job_commands import FIRST, JOBS_MAX, Take, check_rules
 from quorate.core.machine.jobs.job_rows import Verb
-from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pagination import PageBudget
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.queues import checks
@@ -41,7 +39,7 @@ async def set_rules(call: Call, queue: str, given: dict[str, Any]) -> int:
 
 
 async def put(call: Call, queue: str, id_: str, data: bytes, basic: tuple[str, float, Any]) -> Any:
-    """Add a job with the options of the first release. All others arrive through `put_many`."""
+    """Add a job with only the basic options. All others arrive through `put_many`."""
     queue, job = checks.name(queue), _checked_job(id_, data)
     return await _jobs(call).put(call.left_s, queue, *job, PutOptions(*basic))
 
@@ -56,9 +54,7 @@ async def put_many(
         count, known = 1, [job] if job else []
     else:
         count, known = await _jobs(call).put_many(call.left_s, queue, jobs, options)
-    if not known or call.client.release in ("", OLD_RELEASE):  # earlier ones expect only the count
-        return count
-    return count, _fitting(known)
+    return (count, _fitting(known)) if known else count
 
 
 def _fitting(jobs: list[View]) -> list[View]:
@@ -68,9 +64,7 @@ def _fitting(jobs: list[View]) -> list[View]:
 
 
 async def take(call: Call, queue: str, stage: int, ttl_s: float) -> Any:
-    """Serve clients of earlier releases. Others use `turn` and `exchange`."""
-    with call.client.observed.taking(checks.name(queue), checks.stage(stage)):
-        return await _jobs(call).old_workers.take(queue, stage, ttl_s)
+    return await _jobs(call).workers.take_for_other(queue, stage, ttl_s)
 
 
 async def announce(call: Call, process: int, consumers: list[Consumer]) -> None:
@@ -86,12 +80,11 @@ async def turn(call: Call, queue: str, stage: int, waiter: int) -> Turn:
     queue, stage, client = checks.name(queue), checks.stage(stage), call.client
     group, turn = call.host.runtime.group, _jobs(call).turn(queue, stage, waiter)
     try:
-        with nullcontext() if client.release else client.observed.taking(queue, stage):
-            while not (await asyncio.wait([turn], timeout=SILENT_WORKER_S / 2))[0]:
-                listed = group.machine.jobs.waiters(queue, stage).get(waiter)
-                is_silent = group.clock.monotonic() - client.heard_at > SILENT_WORKER_S
-                if is_silent and listed and listed.host:
-                    return FIRST  # if it wakes, it asks again
+        while not (await asyncio.wait([turn], timeout=SILENT_WORKER_S / 2))[0]:
+            listed = group.machine.jobs.waiters(queue, stage).get(waiter)
+            is_silent = group.clock.monotonic() - client.heard_at > SILENT_WORKER_S
+            if is_silent and listed and listed.host:
+                return FIRST  # if it wakes, it asks again
         return turn.result()
     finally:
         turn.cancel()
@@ -108,8 +101,8 @@ async def exchange(call: Call, queue: str, reports: list[Report], take: Take | N
         if take and take.count and take.accepts_offers:
             _jobs(call).expect_waiter(queue, take.stage, take.waiter, SILENT_WORKER_S)
     # A client that polls may disconnect before it has announced that.
-    if take and take.count and not take.id and not (take.waiter and call.client.release):
-        call.client.observed.asked(queue, take.stage, wait=bool(take.waiter))
+    if take and take.count and not take.id and not take.waiter:
+        call.client.observed.asked(queue, take.stage, wait=False)
     return _fitting(jobs)
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.errors import NotFound, QuorateError
-from quorate.core.old_releases import OLD_RELEASE
 from quorate.hosts.admin.rpc.agents import Message, opened
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.agents.messaging.invocation import Invocation, To
@@ -63,8 +62,6 @@ async def forget(call: Call, id_: str | None, name: str) -> None:
 
 async def schedules(call: Call, after: str, limit: int) -> Any:
     found = await call.host.runs.schedules(after=after, limit=limit, timeout=call.left_s)
-    if call.client.release in ("", OLD_RELEASE):
-        return list(found)
     return [(one, vars(one)) for one in found]
 
 
