@@ -14,7 +14,7 @@ from quorate.consistency.store.catalog import Catalog
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
-from quorate.core.machine import commands, ops, results
+from quorate.core.machine import commands, results
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import EVENT_FIELDS, STORE_PREFIX
@@ -212,18 +212,6 @@ class StrongPlane:
         if results.is_failed(answer):
             raise_refusal(store, key, answer)
         return StrongWrite(term, index, answer[1], answer[2])
-
-    async def expected_version(self, store: str, key: str, version: int, timeout_s: float) -> int:
-        """Return what `put` must expect for a compare-and-set on `version`.
-
-        Version 0 also matches a deleted key, which has a version but no value.
-        """
-        if version != NEVER_WRITTEN:
-            return version
-        if self._group.machine.command_version >= commands.TOMBSTONES_VERSION:
-            return ops.NO_VALUE
-        present = await self.read(store, key, timeout_s)
-        return present.version if present.value is None else version
 
     async def update(
         self,

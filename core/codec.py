@@ -315,7 +315,7 @@ def _end_of_item(data: bytes, at: int) -> int:
 # --- details in which equal values differ ---------------------------------------------------------
 #
 # A mark is a length that is written in more bytes than it needs. Every CBOR decoder accepts that,
-# so earlier releases read the same value. cbor2 itself never writes such a length.
+# so the mark does not change the value. cbor2 itself never writes such a length.
 
 _UNSET: Final = b"\x7a\0\0"
 """Starts the key of a field that was not set."""
@@ -397,15 +397,13 @@ def differ_only_in_order(first: bytes, second: bytes) -> bool:
 
 # --- values that cbor2 does not round-trip --------------------------------------------------------
 
-NAIVE_TIME: Final = re.compile(rb"\xc0(\x73|\x78\x1a)\d{4}-\d\d-\d\dT")
-"""Finds an encoded naive datetime, also inside a byte string. An offset gives another length."""
 _RARE_INT_BITS_MAX: Final = 1 << 16
 _UNREADABLE_TAG: Final = 0x71756F72
 """The tag that carries an `Unreadable` placeholder between hosts."""
 
 
 class _MinusZero(int):
-    """The digits of a negative zero Decimal, encoded as an empty bignum. Older hosts read zero."""
+    """The digits of a negative zero Decimal, encoded as an empty bignum."""
 
 
 _MINUS_ZERO: Final = _MinusZero(0)

@@ -13,6 +13,8 @@ from collections.abc import Hashable
 from enum import Enum
 from typing import Final, cast
 
+from quorate.core.errors import UsageError
+
 SUBJECTS_MAX: Final = 1024
 """Beyond this many, the oldest subject is forgotten, and can be warned of again."""
 
@@ -43,6 +45,30 @@ def warn_of_plain_value(default: object) -> None:
             f"pass type={name}" if isinstance(default, Enum) else "pass default={}, and convert"
         )
         warn_once(("plain value", name), f"a stored {name} is read as a plain value: {remedy}")
+
+
+def check_untyped_read(value: object, default: object, what: str) -> None:
+    """Raise `UsageError` if `value` is the plain form of the type of `default`.
+
+    The caller would get one type for a missing key and another for a stored one. An enum with one
+    member is a sentinel, and the members of a `StrEnum` or an `IntEnum` equal their values.
+    """
+    kind = type(default)
+    if issubclass(kind, Counter) and isinstance(value, dict):
+        remedy = "pass default={}, and convert the result with Counter()"
+    elif (
+        issubclass(kind, Enum)
+        and not issubclass(kind, str | int)
+        and len(kind) > 1
+        and any(member.value == value for member in kind)
+    ):
+        remedy = f"pass type={kind.__name__}"
+    else:
+        return
+    raise UsageError(
+        f"{what} would be read as the plain value {value!r:.60}, although its default is a "
+        f"{kind.__name__}: {remedy}"
+    )
 
 
 def warn_of_reused_id(what: str, request_id: str) -> None:

@@ -11,10 +11,11 @@ from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import REGISTER, View
-from quorate.consistency.strong_plane import StrongRecord, StrongWrite, thing_of
+from quorate.consistency.strong_plane import NEVER_WRITTEN, StrongRecord, StrongWrite, thing_of
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Siblings, WrongType
 from quorate.core.machine.limits import IDS_MAX
+from quorate.core.machine.ops import NO_VALUE
 
 
 class StrongWrites:
@@ -99,8 +100,9 @@ class StrongWrites:
                 await adoption.adopt(core, key, newer, wanted.until)
                 # The caller cannot know the new version, but a weak write's `seq` may equal it.
                 version = version and IDS_MAX
-        floor, left_s = self._floor(key, wanted, remote), plane.left(wanted.until)
-        version = await plane.strong.expected_version(core.name, key, version, left_s)
+        floor = self._floor(key, wanted, remote)
+        if version == NEVER_WRITTEN:  # it also matches a deleted key, which has a version
+            version = NO_VALUE
         seen_stamp = max(core.floor(key), floor)
         write = await plane.strong.put(
             core.name,

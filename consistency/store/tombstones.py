@@ -19,7 +19,6 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.purge import purge_deleted, remove_tombstones
 from quorate.consistency.store.session_repair import heads_of
 from quorate.core.errors import QuorateError
-from quorate.core.machine import commands
 from quorate.core.machine.limits import TOMBSTONES_MAX
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.timestamped_records import read_stamped
@@ -44,8 +43,7 @@ class TombstoneCollector:
             revision = group.machine.revision
             await asyncio.sleep(PASS_S)
             await purge_deleted(self._plane)
-            if group.machine.command_version >= commands.TOMBSTONES_VERSION:
-                await self._pass(revision)
+            await self._pass(revision)
 
     async def _pass(self, revision: int) -> None:
         plane, group = self._plane, self._plane.group

@@ -37,7 +37,7 @@ from quorate.core.group.disk_full_results import RemoteResults
 from quorate.core.group.failure_rules import Failure
 from quorate.core.group.history_reader import SharedHistory
 from quorate.core.group.idempotency import HostIdempotentProposer
-from quorate.core.group.large_values import HostLargeValues
+from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.loop_guard import LoopGuard, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
@@ -132,10 +132,10 @@ class Group:
             storage_full=self.storage_full,
         )
         self.space = self.submitter.proposer.space
-        self.once = HostIdempotentProposer(self, self.versions)
+        self.once = HostIdempotentProposer(self)
         self.waiting_updates: dict[Any, Any] = {}
         """The calls that wait for each key: see `shared_updates.py`."""
-        self.large = HostLargeValues(self)
+        self.large = LargeValueTransfer(self)
         self.reads = Reads(
             driver=self,
             clock=self.clock,

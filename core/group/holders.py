@@ -13,7 +13,7 @@ NAMED_HOLDERS_MAX: Final = 5
 class Holder(NamedTuple):
     """A holder of a lock or a leadership.
 
-    For a holder that runs quorate's first release, `name` is "" and `since` is 0.
+    For a claim that release 0.1.0 stored, `name` can be "" and `since` 0.
     """
 
     name: str

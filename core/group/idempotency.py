@@ -1,7 +1,7 @@
 """Makes commands idempotent with request IDs. An ID applies to one scope, such as a key.
 
 The ID is part of the command (`core/machine/request_ids.py`), so all attempts from all hosts are
-the same request. No such command is sent before all members support it (`command_versions.py`).
+the same request.
 """
 
 from __future__ import annotations
@@ -17,12 +17,10 @@ from quorate.core import codec
 from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import (
-    NotCommitted,
     OutcomeUnknown,
     SessionExpired,
     UsageError,
 )
-from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.request_id_release import FORGET_TIMEOUT_S, Forget, RequestTracker
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, ops, results
@@ -79,7 +77,6 @@ class IdempotencyGroup(RequestTransport, Protocol):
 
     @property
     def machine(self) -> Machine: ...
-    async def read_point(self, level: str, timeout: float | None) -> Machine: ...
 
 
 def key_of(scope: str, request_id: str) -> bytes:
@@ -151,8 +148,7 @@ class IdempotentProposer:
 
         Without `request_id`, an ID is generated if there is a `retry`, and otherwise none is used.
         The index, term and result are those of the first application. `shape` (see `commands.once`)
-        defaults to the command's operation. Raises `NotCommitted` while a member's release lacks
-        request IDs.
+        defaults to the command's operation.
         """
         if (name := self.name(request_id, retry)) is None:
             return await self._transport.propose(command, size_bytes, timeout)
@@ -220,38 +216,25 @@ class IdempotentProposer:
     async def _attempt(
         self, once: Command, size_bytes: int, request_id: str, left_s: float
     ) -> Applied:
-        left_s = await self.prepare(max(0.0, left_s))
         try:
-            _, _, answer = await self._transport.propose(once, size_bytes, left_s)
+            _, _, answer = await self._transport.propose(once, size_bytes, max(0.0, left_s))
             _, index, term, first = results.raise_for(answer, f"request {request_id!r}")
         except SessionExpired as error:
             raise OutcomeUnknown(str(error), request_id=request_id) from error
         self.tracker.add_record(request_id, self._forget, once[1])
         return index, term, first
 
-    async def prepare(self, timeout: float | None) -> float:
-        """Call `begin` before a command that needs it, and return the seconds left."""
-        seconds = self._transport.seconds(timeout)
-        until = self._transport.clock.monotonic() + seconds
-        await self.begin(seconds)
-        return max(0.0, until - self._transport.clock.monotonic())
-
-    async def begin(self, left_s: float) -> None:
-        """Prepare the group for request IDs. A client leaves this to its host."""
-
 
 class HostIdempotentProposer(IdempotentProposer):
-    """Proposes commands under request IDs on a member, and enables them in the group."""
+    """Proposes commands under request IDs on a member, which can read their records."""
 
-    def __init__(self, group: IdempotencyGroup, versions: CommandVersions) -> None:
+    def __init__(self, group: IdempotencyGroup) -> None:
         super().__init__(group, self.forget)
         self._group = group
-        self._versions = versions
-        self._may = False
 
     def forget(self, keys: list[bytes]) -> None:
-        """Start to delete the records of requests, if the group has the command for that."""
-        if keys and self._versions.may_use(commands.FORGET_VERSION):
+        """Start to delete the records of requests."""
+        if keys:
             self.submit_deletion(commands.forget_requests(keys), len(keys) * ONCE_OVERHEAD_BYTES)
 
     def submit_deletion(self, command: Command, size_bytes: int) -> None:
@@ -267,25 +250,3 @@ class HostIdempotentProposer(IdempotentProposer):
         """Return what `first` stored, from this host's copy of the state; None if it is unknown."""
         answer = self._group.machine.request_answer(key_of(scope, request_id))
         return None if answer is None else _first_value(answer, request_id)
-
-    async def begin(self, left_s: float) -> None:
-        """Record once in the log that all members support request IDs."""
-        if self._may:
-            return
-        if self._versions.why_not(commands.REQUESTS_VERSION):
-            await self._group.read_point("linearizable", left_s)
-        if self._group.machine.request_generation:
-            self.become_able()
-            return
-        if remedy := self._versions.why_not(commands.REQUESTS_VERSION):
-            raise NotCommitted(
-                "count(), request_id= and retry= need a release that supports them on every "
-                f"member: {remedy}, or call without them. Nothing was changed"
-            )
-        self.become_able()
-        await self._group.propose(commands.turn_requests(0), ONCE_OVERHEAD_BYTES, left_s)
-
-    def become_able(self) -> None:
-        """Allow request IDs in batches from now on. All members must support them."""
-        self._versions.use(commands.REQUESTS_VERSION)
-        self._may = True

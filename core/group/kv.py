@@ -34,7 +34,7 @@ from quorate.core.group.namespaces import check_namespace, is_reserved
 from quorate.core.group.read_modify_write import UpdateTarget, change, comparable, modified
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.ttl import check_ttl, start_ttls, write_with_ttl
+from quorate.core.group.ttl import check_ttl, start_ttls
 from quorate.core.group.watch import Watch, first_revision, set_value_type
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command, Ttl
@@ -45,7 +45,7 @@ from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
 from quorate.core.typed import UNTYPED, D, TypeForm, V
-from quorate.core.usage_warnings import warn_of_plain_value
+from quorate.core.usage_warnings import check_untyped_read
 from quorate.core.value_checks import check_text
 
 __all__ = ["KV", "Deleted", "Level", "Receipt", "Record", "TxnResult", "record_of"]
@@ -145,7 +145,7 @@ class KV:
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
         check_text(key)
-        encoded = comparable(self._group, codec.encode_value(value))
+        encoded = comparable(codec.encode_value(value))
         is_plain = request_id is None and retry is None and ttl is None
         if is_plain and type(lease) is int and len(encoded) <= large_values.INLINE_BYTES_MAX:
             if acting_instance.get():
@@ -189,10 +189,9 @@ class KV:
         propose = self._proposer(key, size_bytes)
         if ttl is None:
             return await propose(command(lease_id(lease)), **change)
-        ttl_ms = check_ttl(ttl, lease_id(lease))
-        return await write_with_ttl(
-            self._group, self._ns, key, command, propose, ttl_ms=ttl_ms, change=change
-        )
+        unstarted = command((check_ttl(ttl, lease_id(lease)), 0))
+        started, change["timeout"] = await start_ttls(self._group, unstarted, change.get("timeout"))
+        return await propose(started, **change)
 
     def _needs_chunks(self, command: Command) -> bool:
         """Return whether a command has a large value. quorate reads its own rows directly."""
@@ -336,7 +335,7 @@ class KV:
             if conditions[1]
             else dsl.value(key) == expected
         )
-        encoded = comparable(self._group, codec.encode_value(value))
+        encoded = comparable(codec.encode_value(value))
         index, term, answer = await self._write(
             key,
             lambda held: commands.compare_and_set(
@@ -344,7 +343,7 @@ class KV:
                 encoded,
                 target=compare.target,
                 operator=compare.operator,
-                operand=comparable(self._group, compare.operand),
+                operand=comparable(compare.operand),
                 lease=held,
                 ns=self._ns,
             ),
@@ -425,7 +424,7 @@ class KV:
         kind = typed.check_type(type)
 
         def modify(data: bytes | None) -> bytes:
-            return comparable(self._group, modified(fn, default, kind, key, data))
+            return comparable(modified(fn, default, kind, key, data))
 
         done = await shared_updates.update(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
@@ -526,7 +525,7 @@ class KV:
             Unavailable: The cluster did not confirm the transaction. See the error's `outcome`.
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
-        command = comparable(self._group, command)
+        command = comparable(command)
         self._check_writer()
         size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command):
@@ -537,15 +536,10 @@ class KV:
             command, timeout = await start_ttls(self._group, command, timeout)
         sent = commands.with_uploads(uploads, command) if uploads else command
         is_plain = request_id is None and retry is None
-        if is_plain and commands.is_new(command):
-            commands.validate(command)
-            timeout = await self._group.once.prepare(timeout)
         shape = None if is_plain else dsl.shape(command)
         index, term, answer = await self._group.once.propose(
             f"txn\0{self._ns}", sent, size_bytes, timeout, request_id, retry, shape=shape
         )
-        if results.failure_code(answer) == "malformed":
-            dsl.explain_finish_job((*then, *otherwise))
         results.raise_for(answer, "transaction")
         if has_large_results(answer):
             answer = await load_results(self._group.large, answer, whole_timeout)
@@ -598,6 +592,8 @@ class KV:
 
         Raises:
             WrongType: The value does not match `type`.
+            UsageError: `default` is an enum member or a `Counter`, and the value would need `type`
+                to be one too.
             Unreadable: This host cannot decode the value.
             Unavailable: The cluster did not answer in time.
         """
@@ -607,9 +603,9 @@ class KV:
             row = await self._group.large.current_row(row, self._ns, timeout)
         if row is None:
             return default
-        if default is not None and type is None:
-            warn_of_plain_value(default)
         value = codec.read_value(row.value, "key", key)
+        if default is not None and type is None:
+            check_untyped_read(value, default, f"key {key!r}")
         return value if type is None else typed.read(value, type, f"key {key!r}")
 
     async def get_record(

@@ -24,13 +24,11 @@ from quorate.core.errors import (
     Stopped,
     Unavailable,
     Unreadable,
-    Unsupported,
     UsageError,
 )
-from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.idempotency import IdempotentProposer, ProposalTransport
 from quorate.core.machine import commands, limits, ops, results
-from quorate.core.machine.commands import LARGE_VERSION, Command
+from quorate.core.machine.commands import Command
 from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
@@ -69,14 +67,6 @@ class UploadTransport(ProposalTransport, Protocol):
     async def read(
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T: ...
-
-
-class Member(UploadTransport, Protocol):
-    """The part of `Group` that this module uses."""
-
-    @property
-    def versions(self) -> CommandVersions: ...
-    async def read_point(self, level: str, timeout: float | None) -> Machine: ...
 
 
 def is_large(encoded: object) -> bool:
@@ -156,9 +146,6 @@ class LargeValueTransfer:
 
     # --- writing ----------------------------------------------------------------------------------
 
-    async def begin(self, left_s: float) -> None:
-        """Check that the group can store large values. On a client, its host does that."""
-
     async def store(self, encoded: bytes, timeout: float | None = None) -> bytes:
         """Return a small value as it is, and the result of `upload` for a large one."""
         return await self.upload(encoded, timeout) if is_large(encoded) else encoded
@@ -170,7 +157,7 @@ class LargeValueTransfer:
 
         Raises:
             LimitExceeded: The value has more than 32 MiB.
-            NotCommitted: The upload failed, or a member's release lacks large values.
+            NotCommitted: The upload failed.
         """
         _check_size(encoded)
         transport, left = self._transport, self.countdown(timeout)
@@ -210,7 +197,6 @@ class LargeValueTransfer:
     async def _send(self, command: Command, seconds: float) -> None:
         """Send one chunk. It can be repeated, and no reader sees it, so no outcome is unknown."""
         left = self.countdown(seconds)
-        await self.begin(seconds)
         while True:
             try:
                 size_bytes = len(command[-1]) + CHUNK_OVERHEAD_BYTES
@@ -220,11 +206,6 @@ class LargeValueTransfer:
             except (OutcomeUnknown, SessionExpired) as error:
                 if left() <= AGAIN_S:
                     raise NotCommitted(TOO_LATE) from error
-            except Unsupported as error:
-                raise LimitExceeded(
-                    "a value of more than 1 MiB cannot be written through a host of an earlier "
-                    "release: upgrade the hosts"
-                ) from error
             await asyncio.sleep(AGAIN_S)
 
     async def prepare(
@@ -324,34 +305,6 @@ class LargeValueTransfer:
         """Like `current`, for one key. Returns None if the key has been deleted."""
         _, rows = await self.current(row, _as_rows, timeout, Machine.kv_get, row.key, ns)
         return rows[0] if rows else None
-
-
-class HostLargeValues(LargeValueTransfer):
-    """The large values of a host."""
-
-    def __init__(self, group: Member) -> None:
-        super().__init__(group)
-        self._group = group
-
-    async def begin(self, left_s: float) -> None:
-        """Wait until the log says that every member supports large values.
-
-        Raises:
-            NotCommitted: A member has not reported that it supports them.
-        """
-        versions, left = self._group.versions, self.countdown(left_s)
-        if versions.may_use(LARGE_VERSION):
-            return
-        await self._group.read_point("linearizable", left())
-        if not versions.why_not(LARGE_VERSION):
-            # It ends early, so that a client gets the refusal before its own deadline.
-            await versions.wait_for_switch(LARGE_VERSION, left() - 2 * AGAIN_S)
-        if not versions.may_use(LARGE_VERSION):
-            why = versions.why_not(LARGE_VERSION) or "the upgrade is about to finish"
-            raise NotCommitted(
-                "a value of more than 1 MiB needs a release that supports it on every member: "
-                f"{why}, and repeat the call. Nothing was changed"
-            )
 
 
 async def _operand(operator: str, encoded: bytes) -> bytes:

@@ -5,7 +5,7 @@ called several times. Under a request ID, each attempt has its own scope and kee
 repeated request replays those results in order, without calling the function for them again.
 
 The first attempt of an increment is a command that cannot lose to other writers. It has the scope
-and the result of that transaction, so a request can be repeated by any release.
+and the result of that transaction, so either can answer a repeat of the request.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from quorate.core.group.idempotency import key_of
 from quorate.core.group.namespaces import is_reserved
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
-from quorate.core.group.ttl import require_start_ms
 from quorate.core.machine import commands, ops, results
 from quorate.core.machine.expiry import TTL_LEASE
 from quorate.core.machine.large_values import is_reference
@@ -85,7 +84,7 @@ async def change(
         return group.clock.monotonic() - began if timeout is None and tries == 1 else 0.0
 
     async def new_expiry() -> int | commands.Ttl:
-        return ttl_ms and (ttl_ms, await require_start_ms(group, left()))
+        return ttl_ms and (ttl_ms, await group.ttl_start_ms(left()))
 
     async def propose(command: commands.Command, value_bytes: int) -> Applied:
         size_bytes = value_bytes + 2 * len(key) + 64
@@ -96,9 +95,8 @@ async def change(
 
     async def attempt() -> Applied:
         nonlocal until, level
-        if by is not None and tries == 1 and group.may_use(commands.INCREMENT_VERSION):
-            # A client's host may not support it, or `by` may not be a small integer.
-            with suppress(UsageError):
+        if by is not None and tries == 1:
+            with suppress(UsageError):  # `by` may not be a small integer
                 return await propose(commands.increment(key, by, await new_expiry(), ns), 0)
         row = stored = await once.again(read, timeout=left(), request_id=name, retry=retry)
         if row is not None and is_reference(row.value):
@@ -159,15 +157,16 @@ async def change(
     )
 
 
-def comparable(group: GroupTransport, part: Any) -> Any:
-    """Sort the dicts of the objects in an encoded value or a command, if the group would compare
-    their order. It does so for large values, and below `DICT_ORDER_VERSION`."""
+def comparable(part: Any) -> Any:
+    """Sort the dicts of the objects in large values, which the group compares by their hash.
+
+    `part` is an encoded value or a command.
+    """
     kind: Any = part.__class__
-    if kind is bytes and codec.find_reordered(part):
-        if large_values.is_large(part) or not group.may_use(commands.DICT_ORDER_VERSION):
-            return codec.without_details(part)
-    elif kind in (list, tuple) and codec.find_reordered(codec.dumps(part)):
-        return kind(comparable(group, item) for item in part)  # pyright: ignore[reportUnknownVariableType]
+    if kind is bytes and large_values.is_large(part):
+        return codec.without_details(part)
+    if kind in (list, tuple) and codec.find_reordered(codec.dumps(part)):
+        return kind(comparable(item) for item in part)  # pyright: ignore[reportUnknownVariableType]
     return part
 
 

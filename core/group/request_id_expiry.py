@@ -1,4 +1,4 @@
-"""The leader's side of request IDs: it enables them, and discards old ones by generation.
+"""The leader's side of request IDs: it discards old ones by generation.
 
 An ID is kept for between one and two hours. Every host records when it saw the current generation
 begin, so a new leader continues the count. The command names the generation that it ends, so
@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.core.clock import NO_TIMER
 from quorate.core.group.group import Group
-from quorate.core.machine.commands import REQUESTS_VERSION, turn_requests
+from quorate.core.machine.commands import turn_requests
 
 KEPT_S: Final = 3600.0
 CHECK_S: Final = 60.0
@@ -45,12 +45,7 @@ class RequestIdExpiry:
             self._generation, self._since = generation, now
         if not self._group.leads:
             return
-        if not generation:
-            if not self._group.versions.why_not(REQUESTS_VERSION):
-                self._group.once.become_able()
-                self._turn(0)
-        elif max(now - self._since, self._age_s()) >= KEPT_S and machine.requests_size_bytes:
-            self._group.once.become_able()
+        if max(now - self._since, self._age_s()) >= KEPT_S and machine.requests_size_bytes:
             self._turn(generation)
         else:
             self._forget()
@@ -66,7 +61,6 @@ class RequestIdExpiry:
         """Propose one cleanup after another until no old IDs remain."""
         machine = self._group.machine
         if self._timer is not NO_TIMER and self._group.leads and machine.requests_to_forget:
-            self._group.once.become_able()
             self._turn(machine.request_generation - 1)
 
     def _turn(self, generation: int) -> None:

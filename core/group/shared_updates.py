@@ -56,7 +56,6 @@ class _KeyQueue:
         self.task: asyncio.Task[None] | None = None
         self.advanced_at = float("-inf")
         self.refusal: Unavailable | None = None
-        self.compares_hashes = True
 
     async def write(self, callers: list[_Waiter], *args: Any, **options: Any) -> UpdateResult:
         """Call `change` for `callers`, and record for all waiters whether the group answers."""
@@ -240,7 +239,8 @@ class _UpdateChain:
         left_s = self._left_s()
         writes = [first]
         for before, link in pairwise(self._links):
-            operand = self._operand(before.value)
+            is_long = len(before.value) > COMPARED_BYTES_MAX
+            operand = hash_reference(before.value) if is_long else before.value
             compares = [
                 commands.compare(key, "value", "=", operand, ns),
                 commands.compare(key, "lease", "=", lease, ns),
@@ -250,21 +250,10 @@ class _UpdateChain:
             writes.append(self._queue.group.propose(command, size_bytes, left_s))
         settling = map(self._settle, self._links, writes)
         outcome, *_ = await asyncio.gather(*settling, return_exceptions=True)
-        # A client does not know the command version. In an older group, no hash ever matches.
-        if [link.waiter.outcome.done() for link in self._links[:2]] == [True, False]:
-            self._queue.compares_hashes = False
         if isinstance(outcome, BaseException):
             self._first_link_error = outcome
             raise outcome
         return outcome
-
-    def _operand(self, value: bytes) -> bytes:
-        """Return what a link compares to find out whether the key has `value`."""
-        queue = self._queue
-        is_worthwhile = len(value) > COMPARED_BYTES_MAX and queue.compares_hashes
-        if is_worthwhile and queue.group.may_use(commands.HASH_COMPARE_VERSION):
-            return hash_reference(value)
-        return value
 
     async def _settle(self, link: _ChainedWrite, write: Awaitable[Applied]) -> Applied:
         """Answer a link's callers, unless it has lost its compare."""

@@ -300,7 +300,7 @@ def finish_job(queue: str, id: str, *, token: int | None = None) -> FinishJob:
     """Describe the completion of a running job, with the result None, for `Then` or `Else`.
 
     The job is then done if and only if the branch's writes are stored. The worker's own report is
-    ignored. The transaction raises `UsageError` below command version 9, or 10 with a `token`.
+    ignored.
 
     Args:
         queue: The name of the queue.
@@ -313,20 +313,6 @@ def finish_job(queue: str, id: str, *, token: int | None = None) -> FinishJob:
         The operation. Its result is False if the job is not running or the queue is a pipeline.
     """
     return FinishJob(queue, id, token)
-
-
-def explain_finish_job(operations: Sequence[Operation]) -> None:
-    """Raise `UsageError` if `finish_job` is why the group found a transaction malformed.
-
-    The state machine gives that result below the command version, as older members do.
-    """
-    tokens = [part.token for part in operations if isinstance(part, FinishJob)]
-    if tokens:
-        what = "finish_job" if set(tokens) == {None} else "finish_job(token=)"
-        raise UsageError(
-            f"{what} needs a release that supports it on every member: upgrade the hosts, and run "
-            "`quorate upgrade finalize` if the switch is postponed. Nothing was changed"
-        )
 
 
 class _Part:

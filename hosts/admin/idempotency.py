@@ -21,7 +21,6 @@ from aiohttp import web
 from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Unavailable, UsageError
 from quorate.core.group.idempotency import check_request_id, key_of
 from quorate.core.group.request_id_expiry import KEPT_S
-from quorate.core.machine.commands import REQUESTS_VERSION
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX
 from quorate.hosts.admin import parsing
 from quorate.hosts.admin.json_values import parse
@@ -160,10 +159,8 @@ def _released(record: str) -> str:
 
 
 def _has_room(group: Group) -> bool:
-    """Whether the group has room for a fingerprint, and all members support request IDs."""
-    machine = group.machine
-    is_understood = not group.versions.why_not(REQUESTS_VERSION)
-    return is_understood and machine.requests_size_bytes < GROUP_BYTES_MAX
+    """Whether the group has room for a fingerprint."""
+    return group.machine.requests_size_bytes < GROUP_BYTES_MAX
 
 
 def _is_reachable(group: Group) -> bool:

@@ -68,9 +68,6 @@ class RemoteTransport:
     def new_id(self) -> int:
         return self.rng.getrandbits(ID_BITS) or 1
 
-    def may_use(self, version: int) -> bool:
-        return True
-
     def seconds(self, timeout: float | None) -> float:
         return self.link.timeout_s if timeout is None else check_timeout(timeout)
 

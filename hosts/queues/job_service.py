@@ -9,13 +9,12 @@ from __future__ import annotations
 import asyncio
 import math
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
 from quorate.core.error_logging import RepeatFilter
 from quorate.core.errors import (
     JobLost,
-    NotCommitted,
     NotFound,
     QuorateError,
     Refused,
@@ -24,7 +23,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.group.space_quota import SMALL_BYTES
-from quorate.core.machine.commands import FILLING_PUT_VERSION, JOBS_VERSION
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import (
     OUTBOX,
@@ -41,8 +39,6 @@ from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import PageBudget
 from quorate.hosts.model.old_retries import REQUEST_ID_KEPT_MS
 from quorate.hosts.queues import checks
-from quorate.hosts.queues.legacy import JobsMoved, LegacyWrites
-from quorate.hosts.queues.legacy_workers import LegacyWorkers
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View, size_of
@@ -95,11 +91,8 @@ class Jobs:
 
     def __init__(self, group: Group, is_up: Callable[[str], bool]) -> None:
         self._group = group
-        self._new = Writes(group)
-        self._old = LegacyWrites(group)
-        self._waits = Waits(group, self, is_up)
-        self._is_switched = False
-        """Whether the waiting callers have been told that the job commands are in use."""
+        self.writes = Writes(group)
+        self._waits = Waits(group, self.writes, self.offered, is_up)
         self._puts = Batcher(group.own_loop, self._put_batch, BATCH)
         self._reports = Batcher(group.own_loop, self._report_batch, BATCH)
         self._split_queues: set[str] = set()
@@ -110,53 +103,15 @@ class Jobs:
         self.turn = self._waits.turn
         self.expect_waiter = self._waits.expect_waiter
         self.workers = Workers(group, self, group.suspects)
-        self.old_workers = LegacyWorkers(group, self.workers, self._waits)
 
-    # --- the two ways to write --------------------------------------------------------------------
-
-    @property
-    def writes(self) -> Writes:
-        """The job commands once all members support them, and the old transactions until then."""
-        return self._new if self._group.versions.may_use(JOBS_VERSION) else self._old
-
-    async def _write(self, left_s: float, write: Callable[[Writes, float], Awaitable[T]]) -> T:
-        """Call `write` with the current `writes` and the seconds left. All changes pass here."""
+    async def _await_time(self, left_s: float) -> float:
+        """Wait for the cluster time, which every job command carries. Return the seconds left."""
         group = self._group
-        until = group.clock.monotonic() + left_s
-
-        def left() -> float:
-            return max(0.0, until - group.clock.monotonic())
-
         group.check_running()
-        if group.time.is_stale:
-            await group.sync_time(left_s)
-        elif not group.time.has_begun and not group.versions.why_not(JOBS_VERSION):
-            # The cluster is new.
-            await group.sync_time(left_s)
-            await group.read_point("linearizable", left())
-        if self.writes is self._old:
-            try:
-                return await write(self._old, left())
-            except JobsMoved:
-                await group.read_point("linearizable", left())
-                if self.writes is self._old:
-                    raise
-        return await write(self._new, left())
-
-    async def _require_commands(self, left_s: float, what: str) -> float:
-        """Raise `NotCommitted` unless the job commands are in use. Return the seconds left."""
-        group = self._group
-        if self.writes is self._new:
+        if group.time.era:
             return left_s
         until = group.clock.monotonic() + left_s
         await group.sync_time(left_s)
-        await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))
-        if self.writes is self._old:
-            why = group.versions.why_not(JOBS_VERSION) or "the upgrade is about to finish"
-            raise NotCommitted(
-                f"{what} needs a release that supports it on every member: {why}, and repeat the "
-                "call. Nothing was changed"
-            )
         return max(0.0, until - group.clock.monotonic())
 
     @property
@@ -166,14 +121,8 @@ class Jobs:
 
     def on_applied(self, changed: Mapping[str, list[str]]) -> None:
         """Wake the callers that the last applied entry concerns. See `WriteBatch.job_changes`."""
-        if self._is_switched:
-            if changed:
-                self._waits.on_changed(changed)
-        elif self._group.machine.log_version >= JOBS_VERSION:
-            self._is_switched = True
-            self._waits.on_everything_changed()
-        elif self._waits:
-            self._waits.on_changed(self._old.changed())
+        if changed:
+            self._waits.on_changed(changed)
 
     def on_snapshot_installed(self) -> None:
         self._waits.on_everything_changed()
@@ -192,9 +141,7 @@ class Jobs:
         """Update the given options of the queue, and return its `most_stages`."""
         old = self._group.machine.jobs.rules(checks.name(queue))
         if old.updated(checks.rules(rules)) != old:
-            if rules.get("key_limit"):
-                left_s = await self._require_commands(left_s, "key_limit=")
-            await self._write(left_s, lambda writes, s: writes.set_rules(s, queue, rules))
+            await self.writes.set_rules(left_s, queue, rules)
         return self._group.machine.jobs.most_stages(queue)
 
     async def put(
@@ -204,9 +151,7 @@ class Jobs:
 
         The queue's name, the ID and the size must be valid.
         """
-        job = (id_, data, encoded := _options(options))
-        if encoded and not options.is_basic:
-            left_s = await self._require_commands(left_s, "a job with key= or expires=")
+        job = (id_, data, encode_options(options))
         if len(data) == REFERENCE_BYTES and is_reference(data):
             # It gets its own command, which fails if the upload is gone.
             outcome = (await self._send_puts(left_s, queue, [(job, options.declared)])).get(0)
@@ -225,9 +170,7 @@ class Jobs:
         Returns:
             How many from the front had room, and the stored jobs whose IDs were known.
         """
-        encoded = _options(options)
-        if encoded and not options.is_basic:
-            left_s = await self._require_commands(left_s, "a job with key= or expires=")
+        encoded = encode_options(options)
         puts: list[Put] = [((*job, encoded), options.declared) for job in jobs]
         outcomes = await self._send_puts(left_s, queue, puts)
         count = min(
@@ -274,7 +217,7 @@ class Jobs:
                 break
             missing -= batch.jobs
             if missing <= 0:
-                return group.versions.may_use(FILLING_PUT_VERSION)
+                return True
         return False
 
     async def _send_puts(
@@ -285,9 +228,8 @@ class Jobs:
             if options and options is not last:
                 declared, last = declared | unset_options(options, declared), options
         self._waits.withdraw_unreachable(queue)
-        refused, known = await self._write(
-            left_s, lambda by, s: by.put(s, queue, jobs, declared or None, fills=fills)
-        )
+        left_s = await self._await_time(left_s)
+        refused, known = await self.writes.put(left_s, queue, jobs, declared or None, fills=fills)
         outcomes: dict[int, NotAdded] = dict.fromkeys(refused, "full")
         for at in known:
             # A later entry may have deleted the job. Awaiting its handle then raises `NotFound`.
@@ -295,16 +237,10 @@ class Jobs:
                 outcomes[at] = self._view(queue, jobs[at][0], *stored)
         return outcomes
 
-    async def options_for_outbox(self, left_s: float, options: PutOptions) -> Options | None:
-        """Validate the options of jobs that leave with a turn's commit. See `outbox.py`."""
-        encoded = _options(options)
-        await self._require_commands(left_s, "a job with delivery=")
-        return encoded
-
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into their queue, as far as it has room."""
         self._waits.withdraw_unreachable(queue)
-        await self._write(left_s, lambda writes, s: writes.deliver(s, queue, jobs))
+        await self.writes.deliver(await self._await_time(left_s), queue, jobs)
 
     # --- taking and finishing ---------------------------------------------------------------------
 
@@ -324,8 +260,8 @@ class Jobs:
                 job = self._view(queue, id_, *entry)
                 if (rules := rules or stored.rules(queue)).stages:
                     rules = rules.of_stage(row.stage)
-                    # Workers of every release derive the idempotency key from this number. Unlike
-                    # the position, it stays the same when a deploy moves the stage.
+                    # Workers derive the idempotency key from this number. Unlike the position,
+                    # it stays the same when a deploy moves the stage.
                     job["stage"] = len(row.accepted)
                 job["on"], job["tries"] = rules.on, rules.tries
                 yield row, job
@@ -345,18 +281,7 @@ class Jobs:
         is_new = take and (reports or take.waiter) and take.mode != job_commands.REPEATED
         if take and (self._group.is_paused or (self._group.stalled and is_new)):
             take = take._replace(count=0)
-
-        async def write(writes: Writes, left_s: float) -> Sequence[str]:
-            sent = take
-            if take and writes is self._new and take.taker in self._old.unsure:
-                # The switch came during this take. Only jobs that have moved can be recovered.
-                sent = take._replace(mode=job_commands.REPEATED)
-                ids = self._old.unsure[take.taker]
-                named: list[Report] = [(id_, 0, "extend", None) for id_ in ids]
-                await writes.exchange(left_s, queue, named, None)
-            return (await self._send(writes, left_s, queue, reports, sent))[1]
-
-        ids = await self._write(left_s, write)
+        _, ids = await self._send(left_s, queue, reports, take)
         if take is None or not ids:
             return []
         jobs, missed, now_ms = list[View](), list[Report](), self._group.time.now_ms()
@@ -401,26 +326,22 @@ class Jobs:
                 group.failures.job_failed(queue, id_, why, is_dead=row.status == "failed")
 
     async def _send(
-        self,
-        writes: Writes,
-        left_s: float,
-        queue: str,
-        reports: Sequence[Report],
-        take: Take | None,
+        self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> tuple[Sequence[int], Sequence[str]]:
         """Send an exchange. A worker keeps its jobs while it repeats reports that find no space."""
+        left_s = await self._await_time(left_s)
         try:
-            return await writes.exchange(left_s, queue, reports, take)
+            return await self.writes.exchange(left_s, queue, reports, take)
         except StorageFull:
             for id_, token, _, _ in reports:
                 job = self._group.machine.jobs.get(queue, id_)
                 if job and self._group.time.now_ms() >= job[0].renewed_ms + job[0].ttl_ms / 3:
-                    await writes.exchange(left_s, queue, [(id_, token, "extend", None)], None)
+                    await self.writes.exchange(left_s, queue, [(id_, token, "extend", None)], None)
             raise
 
     async def _report_batch(self, key: BatchKey, sent: list[Report], left_s: float) -> list[bool]:
         """Return whether each report came in time."""
-        lost, _ = await self._write(left_s, lambda by, s: self._send(by, s, key[0], sent, None))
+        lost, _ = await self._send(left_s, key[0], sent, None)
         return [at not in lost for at in range(len(sent))]
 
     # --- inspection and administration ------------------------------------------------------------
@@ -492,7 +413,7 @@ class Jobs:
         """Requeue a failed job. Raises `NotFound`, `Refused`."""
         queue, id_ = checks.name(queue), checks.job_id(id_)
         try:
-            status = await self._write(left_s, lambda by, s: by.retry(s, queue, id_, request_id))
+            status = await self.writes.retry(await self._await_time(left_s), queue, id_, request_id)
         except NotFound:
             raise _not_found(queue, id_) from None
         if status:
@@ -501,11 +422,10 @@ class Jobs:
     async def cancel(self, left_s: float, queue: str, id_: str) -> None:
         """Delete a job, unless it is done."""
         queue, id_ = checks.name(queue), checks.job_id(id_)
-        await self._write(left_s, lambda writes, s: writes.cancel(s, queue, id_))
+        await self.writes.cancel(await self._await_time(left_s), queue, id_)
 
-    async def purge_start(self, left_s: float, queue: str, delete: bool) -> Cursor:
+    async def purge_start(self, left_s: float, queue: str) -> Cursor:
         """Return an `after` for `purge` that covers only the jobs that the queue has now."""
-        left_s = await self._require_commands(left_s, "delete()" if delete else "purge()")
         return (await self._group.read_point("linearizable", left_s)).jobs.purge_start(queue)
 
     async def purge(
@@ -520,10 +440,8 @@ class Jobs:
         """
         checks.status(status)
         queue, statuses = checks.name(queue), (status,) if status else STATUSES
-        return await self._write(
-            await self._require_commands(left_s, "delete()" if delete else "purge()"),
-            lambda writes, s: writes.purge(s, queue, statuses, after, delete=delete),
-        )
+        left_s = await self._await_time(left_s)
+        return await self.writes.purge(left_s, queue, statuses, after, delete=delete)
 
     async def page(
         self, left_s: float, queue: str, status: str, after: str, limit: int
@@ -588,7 +506,8 @@ class Jobs:
             self._gathered = None
 
 
-def _options(options: PutOptions) -> Options | None:
+def encode_options(options: PutOptions) -> Options | None:
+    """Return the options of a put as its command has them. Raises `UsageError`."""
     if options == PLAIN or options._replace(declared=None) == PLAIN:
         return None
     delay_ms = int(1000 * checks.seconds("delay", options.delay_s, 0))

@@ -35,8 +35,8 @@ class Maintenance(LeaderTask):
 
     def __init__(self, context: AgentContext, jobs: Jobs) -> None:
         super().__init__(context, "queue maintenance")
-        self._jobs = jobs
-        self._takes = TakeExpiry(self._group)
+        self._writes = jobs.writes
+        self._takes = TakeExpiry(self._group, jobs.writes)
 
     def on_beat(self) -> None:
         # Followers note this too, because a slow period often ends with a new leader.
@@ -49,42 +49,42 @@ class Maintenance(LeaderTask):
         self._takes.forget()
 
     def _round(self) -> Coroutine[Any, Any, None] | None:
-        writes = self._jobs.writes
-        expired = self._takes.run_out(writes)
-        if self._group.is_paused or not (expired or writes.is_due()):
+        expired = self._takes.run_out()
+        if self._group.is_paused or not (expired or self._writes.is_due()):
             return None
-        return self._attempt("the maintenance of the queues", self._make(writes, expired))
+        return self._attempt("the maintenance of the queues", self._make(expired))
 
-    async def _make(self, writes: Writes, expired: list[Running]) -> None:
+    async def _make(self, expired: list[Running]) -> None:
         now = self._group.clock.monotonic
-        while writes is self._jobs.writes and self._group.leads:
+        while self._group.leads:
             if expired:
-                await self._expire(writes, expired)
+                await self._expire(expired)
             until = now() + ROUND_S
             while now() < until:
-                if not writes.is_due():
+                if not self._writes.is_due():
                     return
-                await writes.sweep(CALL_S)
-            expired = self._takes.run_out(writes)
+                await self._writes.sweep(CALL_S)
+            expired = self._takes.run_out()
 
-    async def _expire(self, writes: Writes, takes: list[Running]) -> None:
+    async def _expire(self, takes: list[Running]) -> None:
         """End the takes, unless they are extended once this leader has shown that it can commit."""
         group = self._group
         term, began = group.term, group.clock.monotonic()
         # Even a cluster that seems fast needs this: the disks may have just become slow, and a
         # missing extension may be the only sign of it so far.
-        await writes.expire(PROBE_TIMEOUT_S, [])
+        await self._writes.expire(PROBE_TIMEOUT_S, [])
         # What delayed this empty command also delayed the workers, which retry within `CALL_S`.
         await asyncio.sleep(min(group.clock.monotonic() - began, CALL_S))
-        if group.term == term and writes is self._jobs.writes:
-            await writes.expire(CALL_S, takes)
+        if group.term == term:
+            await self._writes.expire(CALL_S, takes)
 
 
 class TakeExpiry:
     """Finds the takes that have expired, a page at a time."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Group, writes: Writes) -> None:
         self._group = group
+        self._writes = writes
         self.slow_at_ms = 0
         """When this host was last slow to commit. Takes may have been extended late until then."""
         self.forget()
@@ -95,10 +95,10 @@ class TakeExpiry:
         """When each take expires, as of the last pass over all takes."""
         self._ends_now: dict[Running, float] = {}
 
-    def run_out(self, writes: Writes) -> list[Running]:
+    def run_out(self) -> list[Running]:
         """Return the expired takes in the next page."""
         now, over = self._group.clock.monotonic(), list[Running]()
-        self._pass = self._pass or writes.takes()
+        self._pass = self._pass or self._writes.takes()
         page = list(islice(self._pass, PAGE_ROWS))
         for take, row in page:
             end = self._ends.get(take)
@@ -113,7 +113,7 @@ class TakeExpiry:
 
     def _left_s(self, row: JobRow) -> float:
         ttl_s = row.ttl_ms / 1000
-        if not row.renewed_ms:  # an earlier release took or renewed it
+        if not row.renewed_ms:  # the row is from before cluster time
             return ttl_s
         left_s = (max(row.renewed_ms, self.slow_at_ms) - self._group.time.now_ms()) / 1000 + ttl_s
         return min(ttl_s, max(left_s, 0) + TAKEOVER_S)

@@ -8,7 +8,6 @@ leader sends it for whatever remains. A job stays in the outbox while its queue 
 from __future__ import annotations
 
 import asyncio
-import warnings
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from contextvars import Context
@@ -29,12 +28,12 @@ from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
+from quorate.hosts.queues.job_service import Jobs, encode_options
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, View
 from quorate.hosts.queues.writes import read_job, size_of_job
 
 if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.queues.job_service import Jobs
 
 T = TypeVar("T")
 PAGE_ROWS: Final = 16
@@ -49,11 +48,12 @@ def committing_turn(delivery: str | None) -> Turn | None:
     turn = current_turn.get()
     if turn is None or not turn.can_write:
         return None
-    holder = activation_of(turn)
-    if holder.anonymous:
-        text = "an anonymous agent puts an exactly_once job even if its turn fails: name the agent"
-        warnings.warn(text, stacklevel=1)
-    return None if holder.anonymous else turn
+    if activation_of(turn).anonymous:
+        raise UsageError(
+            'delivery="exactly_once" needs the commit of a turn, which an anonymous agent does not '
+            "have: give the agent a name, or omit delivery=. No job was put"
+        )
+    return turn
 
 
 async def put_in_run(
@@ -117,9 +117,8 @@ class JobOutbox(LeaderTask):
         """Return the given options that the queue lacks, because it was deleted."""
         return self._group.machine.jobs.unset(queue, given)
 
-    async def add(
+    def add(
         self,
-        left_s: float,
         turn: Turn,
         ref: QueueRef,
         values: Sequence[bytes],
@@ -138,7 +137,7 @@ class JobOutbox(LeaderTask):
             )
         if holder.degraded:
             raise NoQuorum(f"agent {holder.name!r}: without a majority a turn cannot commit a job")
-        encoded = await self._jobs.options_for_outbox(left_s, options)
+        encoded = encode_options(options)
         if self._room(ref.name) < len(values):
             raise checks.full(ref.name)
         views: list[View] = [{"id": self._id(), "data": one, "key": options.key} for one in values]

@@ -356,9 +356,9 @@ class Queue(Generic[V]):
         holder = activation_of(turn)
         outbox: JobOutbox = holder.host.services.job_outbox
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
-        left_s = await self._declare_rules(self._transport.seconds(change.get("timeout")))
+        await self._declare_rules(self._transport.seconds(change.get("timeout")))
         stored = [await self._ref.stored(data, change) for data in values]
-        return await outbox.add(left_s, turn, self._ref, values, stored, options)
+        return outbox.add(turn, self._ref, values, stored, options)
 
     def _encoded(self, value: V) -> bytes:
         what = f"a job of queue {self.name!r}"

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Stopped
@@ -31,16 +31,6 @@ NEXT_WAITERS: Final = 8
 """The hosts of this many waiters at the front of a list ask to hear of each commit at once."""
 LATE_COMMIT_S: Final = 30.0
 """How long a host checks for an absent waiter's take, which can commit after its call has ended."""
-ANY_CHANGE: Final = ""
-"""Stands for the job's ID in a wait for any change of a queue. No job has this ID."""
-
-
-class JobService(Protocol):
-    """The parts of `Jobs` that `Waits` uses."""
-
-    @property
-    def writes(self) -> Writes: ...
-    def offered(self, queue: str, waiter: Waiter) -> list[View]: ...
 
 
 @dataclass(eq=False, slots=True)
@@ -57,10 +47,22 @@ class _Turn:
 
 
 class Waits:
-    """The waiting callers of one host. `is_up` says whether it can reach another host."""
+    """The waiting callers of one host.
 
-    def __init__(self, group: Group, jobs: JobService, is_up: Callable[[str], bool]) -> None:
-        self._group, self._jobs, self._is_up = group, jobs, is_up
+    `offered` is `Jobs.offered`, and `is_up` says whether this host can reach another.
+    """
+
+    def __init__(
+        self,
+        group: Group,
+        writes: Writes,
+        offered: Callable[[str, Waiter], list[View]],
+        is_up: Callable[[str], bool],
+    ) -> None:
+        self._group = group
+        self._writes = writes
+        self._offered = offered
+        self._is_up = is_up
         self._ends: dict[tuple[str, str], list[asyncio.Future[None]]] = {}
         self._turns: dict[str, dict[_Turn, None]] = {}
         self._next: set[_Turn] = set()
@@ -85,10 +87,6 @@ class Waits:
             if not waiting and self._ends.get(key) is waiting:
                 del self._ends[key]
             raise
-
-    async def change_of(self, queue: str) -> None:
-        """Wait until a queue may have changed, or the host stalls, recovers or stops."""
-        await self.end_of(queue, ANY_CHANGE)
 
     def turn(self, queue: str, stage: int, waiter: int) -> asyncio.Future[Turn]:
         """Return a future for the next `Turn` of `waiter`. Raises `Stopped`."""
@@ -118,15 +116,16 @@ class Waits:
             self._on_absent(*turn.asked)
             return
         queue, stage, id_ = turn.asked
-        waiters, writes = self._group.machine.jobs.waiters(queue, stage), self._jobs.writes
+        waiters = self._group.machine.jobs.waiters(queue, stage)
         waiter = waiters.get(id_)
         is_next = waiter is None or id_ in islice(waiters, NEXT_WAITERS)
         (self._next.add if is_next else self._next.discard)(turn)
         if waiter and waiter.offered and self._claim(id_, waiter):
-            turn.future.set_result(self._jobs.offered(queue, waiter) or job_commands.FIRST)
+            turn.future.set_result(self._offered(queue, waiter) or job_commands.FIRST)
             return
-        wait_s, mark = writes.turn(queue, stage, id_)
-        if wait_s == 0 or (waiter and waiter.host not in ("", writes.host)):  # its client has moved
+        wait_s, mark = self._group.machine.jobs.turn(queue, stage, id_)
+        has_moved = waiter and waiter.host not in ("", self._writes.host)  # with its client
+        if wait_s == 0 or has_moved:
             turn.future.set_result(job_commands.FIRST)
         elif wait_s is None:
             turn.stop_timer()
@@ -146,7 +145,7 @@ class Waits:
         self._delivered[id_] = waiter.revision
         if len(self._delivered) > DELIVERIES_KEPT_MAX:
             del self._delivered[next(iter(self._delivered))]
-        return is_new and waiter.host == self._jobs.writes.host
+        return is_new and waiter.host == self._writes.host
 
     def on_present(self, id_: int) -> None:
         """Note that a waiter has asked for jobs or for its turn."""
@@ -172,7 +171,7 @@ class Waits:
     def _on_absent(self, queue: str, stage: int, id_: int) -> None:
         """Withdraw a take that stands on this host, unless its waiter is back soon."""
         waiter = self._group.machine.jobs.waiters(queue, stage).get(id_)
-        if waiter is None or waiter.host != self._jobs.writes.host:
+        if waiter is None or waiter.host != self._writes.host:
             return
         if self._delivered.get(id_) != waiter.revision and id_ not in self._absences:
             later = self._group.scheduler.call_later
@@ -180,7 +179,7 @@ class Waits:
 
     def withdraw_unreachable(self, queue: str) -> None:
         """Withdraw the takes of hosts that are down or have restarted. Call it before a put."""
-        about, own = self._group.versions.about, self._jobs.writes.host
+        about, own = self._group.versions.about, self._writes.host
         for id_, waiter in self._group.machine.jobs.waiters(queue, 0).items():
             if waiter.host and waiter.host != own:
                 host, _, run_id = waiter.host.rpartition("/")
@@ -196,12 +195,12 @@ class Waits:
             ids = waiter.offered if waiter.offered and self._claim(id_, waiter) else ()
             reports: list[Report] = [(job, waiter.revision, "release", None) for job in ids]
             take = job_commands.Take(stage, 0, 1, self._group.new_id(), waiter=id_)
-            self._jobs.writes.post(queue, reports, take)
+            self._writes.post(queue, reports, take)
 
     def on_changed(self, changed: Mapping[str, Iterable[str]]) -> None:
         """Wake the callers for these queues, each with the IDs of the jobs that have ended."""
         for queue, ended in changed.items():
-            for id_ in (*ended, ANY_CHANGE):
+            for id_ in ended:
                 for waiter in self._ends.pop((queue, id_), ()):
                     if not waiter.done():
                         waiter.set_result(None)

@@ -1,7 +1,4 @@
-"""Changes jobs through the job commands of the state machine.
-
-During a rolling upgrade, `legacy.py` provides the same methods.
-"""
+"""Changes jobs through the job commands of the state machine."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.core.machine import results
-from quorate.core.machine.commands import OFFERS_VERSION, STAGE_NAMES_VERSION, Command, with_uploads
+from quorate.core.machine.commands import Command, with_uploads
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Options, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
@@ -95,10 +92,7 @@ class Writes:
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> tuple[Sequence[int], Sequence[str]]:
         """Return the positions of the reports that came too late, and the IDs of the jobs taken."""
-        if take and take.stage_names and not self._group.versions.may_use(STAGE_NAMES_VERSION):
-            take = take._replace(stage_names="")
-        stands = take and take.accepts_offers and self._group.versions.may_use(OFFERS_VERSION)
-        host = self.host if stands else ""
+        host = self.host if take and take.accepts_offers else ""
         command = job_commands.exchange(queue, self._group.time.now_ms(), reports, take, host)
         size_bytes = _size_of_command(take.declared if take else None) + sum(map(size_of, reports))
         large = {
@@ -148,10 +142,6 @@ class Writes:
         command = job_commands.purge(queue, self._group.time.now_ms(), statuses, after, delete)
         _, deleted, cursor = await self._propose(left_s, command)
         return deleted, cursor
-
-    def turn(self, queue: str, stage: int, waiter: int) -> tuple[float | None, Any]:
-        """See `JobReads.turn`."""
-        return self._group.machine.jobs.turn(queue, stage, waiter)
 
     def figures(self, queue: str) -> dict[str, Any]:
         return self._group.machine.jobs.figures(queue, self._group.time.now_ms())

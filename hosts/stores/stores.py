@@ -29,7 +29,6 @@ from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
     CorruptStorage,
     LimitExceeded,
-    NotCommitted,
     QuorateError,
     StorageFull,
     Timeout,
@@ -38,7 +37,6 @@ from quorate.core.errors import (
 )
 from quorate.core.group import txn
 from quorate.core.group.kv import KV, record_of
-from quorate.core.machine.commands import STORE_DELETION_VERSION
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
 from quorate.core.wire.frames import ProtocolError
@@ -158,8 +156,6 @@ class Stores(StoreNotifier):
         group = self._host.group
         until = group.clock.monotonic() + timeout_s
         await group.read_point("linearizable", timeout_s)
-        if remedy := group.versions.why_not(STORE_DELETION_VERSION):
-            raise NotCommitted(f"store {name!r} cannot be deleted during an upgrade: {remedy}")
         plane = self.parts.plane
         self.refresh()
         request_id = request_id or str(group.new_id())

@@ -83,11 +83,6 @@ class BackgroundWork:
         self._number += count
         return self._number - count + 1
 
-    @property
-    def may_pack(self) -> bool:
-        """Whether all members can read a `rows.Pack`."""
-        return self.group.versions.may_use(rows.PACK_VERSION)
-
     # --- running ----------------------------------------------------------------------------------
 
     def soon(self, work: Work, *names: str) -> None:

@@ -19,7 +19,7 @@ from quorate.core import codec
 from quorate.core.error_logging import Cause
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
-from quorate.core.machine.commands import PREFETCH_VERSION, Command
+from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
 from quorate.core.usage_warnings import warn_once
 from quorate.hosts.model.crashes import has_survived
@@ -242,8 +242,7 @@ class GroupConsumer(Consumers):
 
     def _may_prefetch(self, plan: Round) -> bool:
         wanted = min(len(self.asking) * (1 + self.prefetch_count), BATCH_MESSAGES_MAX)
-        is_supported = self.background.group.may_use(PREFETCH_VERSION)
-        return is_supported and len(plan.taken) < wanted and plan.taken_bytes < BATCH_BYTES
+        return len(plan.taken) < wanted and plan.taken_bytes < BATCH_BYTES
 
     def _plan_ends(self) -> tuple[list[int], list[Command]]:
         """Return finished messages, and the writes that delete their rows."""

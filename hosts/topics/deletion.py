@@ -75,9 +75,7 @@ class Deleter:
     async def _delete(self, topic: str, last: int) -> int:
         kv = KV(self._group, rows.NAMESPACE)
         newest, *prefixes = (rows.key_of(kind, topic) for kind in _REMOVED)
-        # Earlier releases do not expect these rows to expire.
-        now_ms = await self._group.ttl_start_ms(None) if self._background.may_pack else None
-        ttl = (REMEMBERED_MS, now_ms) if now_ms else 0
+        ttl = REMEMBERED_MS, await self._group.read_time_ms(None)
         # Before the groups, so that retention still notices a group that is created again.
         await self._background.write([], [rows.delete(newest)])
         found = await self._delete_groups(topic, last, ttl)
@@ -88,12 +86,12 @@ class Deleter:
         machine, floor_key = self._group.machine, rows.key_of(rows.FLOOR, topic)
         if not machine.kv_range(prefix=rows.key_of(rows.HANDLER, topic, ""), ns=rows.NAMESPACE):
             await self._background.write([], [rows.delete(rows.key_of(rows.ROUTED, topic))])
-        if last and ttl:
+        if last:
             expiring = commands.put(floor_key, codec.dumps(last), ttl, rows.NAMESPACE)
             await self._background.write([rows.still(floor_key, last)], [expiring])
         return found
 
-    async def _delete_groups(self, topic: str, last: int, ttl: tuple[int, int] | int) -> int:
+    async def _delete_groups(self, topic: str, last: int, ttl: commands.Ttl) -> int:
         """Replace each group with the position where it starts again, and return their number."""
         names = {
             key[1:]: kept[0] async for key, kept in rows.scan(self._group, rows.RESTART, topic)

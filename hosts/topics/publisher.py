@@ -80,7 +80,6 @@ class Publisher:
         """Identifies this cluster among several in one process."""
         self.total = 0
         self._batcher = Batcher(self._group.own_loop, self._write_batch, BATCH)
-        self._may_pack = False
         self._waiting_publishes = OrderedDict[object, None]()
         """The publishes that wait for the definition of the topics' store, oldest first."""
         self._wait_ended = AppliedSignal(self._group.own_loop.create_future)
@@ -147,10 +146,8 @@ class Publisher:
             return self._with_commit(turn, self._row(topic, draft), request)
         if request.session is not None and needs_check(store.core.plane, request.session):
             await check_session(store.core.plane, request.session, request.until)
-        if not self._may_pack:
-            self._may_pack = self._background.may_pack
         # A message that is not durable never waits, so batching would only delay it.
-        alone = request.retry is not None or not request.durable or not self._may_pack
+        alone = request.retry is not None or not request.durable
         if alone and not self._batcher.is_waiting(topic):
             return await self._write(topic, [draft], request)
         size_bytes = BATCH.bytes_max + 1 if alone else len(draft[1])

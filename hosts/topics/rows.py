@@ -63,8 +63,6 @@ OWN_TOPIC: Final = "quorate"
 SCAN_ROWS: Final = 100
 SLOTS: Final = 128
 PACK_FORMAT: Final = 2
-PACK_VERSION: Final = 6
-"""The command version that all members must support before a pack is written."""
 VALUE_BYTES_MAX: Final = 1_000_000
 KEPT: Final = {"ttl": 7 * 24 * 3600, "messages_max": 100_000, "bytes_max": 64 << 20}
 KEPT_MOST: Final = {"ttl": 100 * 365 * 24 * 3600, "messages_max": 1_000_000, "bytes_max": 4 << 30}

@@ -1,8 +1,8 @@
 """Deadlines of guards in cluster time, on hosts and on clients.
 
-The rows of guards are attached to leases, which every release supports but which a new leader
-restarts. Each row therefore also holds its deadline in cluster time, and ends at the earlier of the
-two. A deadline of 0 means that the writer had no cluster time.
+The rows of guards are attached to leases, which a new leader restarts. Each row therefore also
+holds its deadline in cluster time, and ends at the earlier of the two. An old row can have the
+deadline 0, which means none.
 """
 
 from __future__ import annotations

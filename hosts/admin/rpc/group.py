@@ -15,8 +15,6 @@ from quorate.core import codec
 from quorate.core.errors import NoLeader, Unavailable, Unsupported, UsageError
 from quorate.core.group.kv import RANGE_KEYS_MAX
 from quorate.core.group.namespaces import is_reserved
-from quorate.core.group.read_modify_write import comparable
-from quorate.core.group.ttl import require_start_ms
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.group.watch import Watch
 from quorate.core.machine import commands, ops
@@ -77,8 +75,6 @@ def _check_allowed(call: Call, command: Sequence[Any]) -> None:
     elif op in ops.OF_KEYS:
         if not _names_an_owner(command):
             _check_namespace(command[1])
-        if op == ops.INCREMENT and not call.host.runtime.group.may_use(commands.INCREMENT_VERSION):
-            raise Unsupported("the group has not switched to the command for increments yet")
     elif op in (ops.LEASE_GRANT, ops.LEASE_REVOKE):
         check_leases(call.role, call.host, command[-1:])
     elif op in (ops.LOCK_ACQUIRE, ops.LOCK_RELEASE):
@@ -102,15 +98,8 @@ async def propose(call: Call, command: tuple[Any, ...]) -> Any:
     commands.validate(command)
     _check_allowed(call, command)
     group = call.host.runtime.group
-    op = command[-1][0] if command[0] == ops.ONCE else command[0]
-    if group.machine.command_version < commands.DICT_ORDER_VERSION and op not in OTHERS:
-        command = comparable(group, command)  # a client does not know the version
-    if commands.is_new(command):
-        await group.once.begin(call.left_s)
-    if commands.has_uploads(command):
-        await group.large.begin(call.left_s)
     if commands.has_ttl(command):
-        command = commands.start_ttls(command, await require_start_ms(group, call.left_s))
+        command = commands.start_ttls(command, await group.read_time_ms(call.left_s))
     return await group.propose(command, call.size_bytes, call.left_s)
 
 
@@ -121,7 +110,7 @@ async def forget(call: Call, records: list[Any]) -> None:
     once.forget([record for record in records if type(record) is bytes])
 
 
-async def read_time(call: Call) -> int | None:
+async def read_time(call: Call) -> int:
     return await call.host.runtime.group.read_time_ms(call.left_s)
 
 
