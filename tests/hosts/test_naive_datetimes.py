@@ -2,19 +2,16 @@
 
 import asyncio
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import datetime
 from typing import Any
 
 import pydantic
-import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import codec, typed
 from quorate.hosts.admin.json_values import from_json, to_json
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import on_three_hosts
-from tests.scenarios import FAST
 
 NOON = datetime(2026, 1, 1, 12, 0, 0, 5)
 
@@ -83,14 +80,6 @@ async def test_agents_and_runs(cluster, _):
         assert error.args == (NOON,)
 
 
-@pytest.mark.parametrize("moment", [NOON, NOON.replace(microsecond=0), datetime.min])
-def test_the_encoding_shows_whether_a_datetime_is_naive(moment):
-    assert codec.NAIVE_TIME.search(codec.encode_value({"at": [moment]}))
-    offsets = timedelta(0), timedelta(hours=-5), timedelta(seconds=30)
-    aware = [moment.replace(tzinfo=timezone(offset)) for offset in offsets]
-    assert not codec.NAIVE_TIME.search(codec.encode_value([aware, moment.isoformat()]))
-
-
 WRITES = {
     "key": lambda host, value: host.kv.put("k", value),
     "store": lambda host, value: host.store("s").put("k", value),
@@ -99,16 +88,3 @@ WRITES = {
     "topic": lambda host, value: host.topic("t").publish("subject", value),
     "state": lambda host, value: host.agents.get(Till, "till").keep(value),
 }
-
-
-@pytest.mark.parametrize(("write", "version"), [*((name, 9) for name in WRITES), ("key", 10)])
-async def test_a_cluster_that_may_roll_back_warns_once(write, version, caplog):
-    async with VirtualCluster.local(1, command_version_max=version, **FAST) as cluster:
-        host = cluster.hosts["a"]
-        await WRITES[write](host, NOON.replace(tzinfo=UTC))
-        await pause(1)
-        assert "time zone" not in caplog.text
-        for _ in range(2):
-            await WRITES[write](host, NOON)
-            await pause(3)
-        assert caplog.text.count("without a time zone") == (version < 10)

@@ -1,12 +1,13 @@
-"""A host, a member or a worker that any release can run. The arguments name a function below.
-
-It prints "ready", and ends when its standard input is closed.
-"""
+"""A host or a client that any release can run. The arguments name a function below."""
 
 import asyncio
 import sys
+from datetime import datetime
 
 import quorate
+
+LARGE = bytes(17 << 20)
+"""More than fits into a message unless both sides have agreed on the larger limit."""
 
 
 class Mirror(quorate.Agent):
@@ -19,119 +20,126 @@ class Mirror(quorate.Agent):
             await self.state.put("notes", [*notes, value])
         return notes
 
-    @getattr(quorate, "durable", lambda method: method)  # 78b4aa7 has no runs
+    async def count(self, stop):
+        for number in range(stop):
+            yield number
+
+    @quorate.durable
     async def size(self, value):
+        await quorate.receive("go")
         return len(value)
 
 
-async def ready():
-    print("ready", flush=True)
-    await asyncio.to_thread(sys.stdin.read)
+async def until(read):
+    while not (value := await read()):  # noqa: ASYNC110 - another process has the state
+        await asyncio.sleep(0.05)
+    return value
+
+
+async def use_keys(client):
+    kv, noon = client.kv, datetime(2031, 3, 1, 12)
+    await kv.put("a", noon, retry=3)
+    assert await kv.get_many(["a"]) == {"a": noon}
+    assert [await kv.increment("n", request_id="once") for _ in range(2)] == [1, 1]
+    await kv.put("long", "x" * 5000)
+    await asyncio.gather(*(kv.update("long", lambda text: text + "x") for _ in range(10)))
+    assert len(await kv.get("long")) == 5010
+    result = await kv.txn(quorate.If(quorate.count("a") == 1), quorate.Then(quorate.put("b", 1)))
+    assert result.succeeded
+    await kv.put("large", LARGE)
+    assert await kv.get("large") == LARGE
+    await kv.put("lasting", 1, ttl=600)
+    await kv.put("brief", 1, ttl=1)
+    await kv.increment("counted", ttl=1)
+
+    async def have_expired():
+        return [await kv.get("brief"), await kv.get("counted")] == [None, None]
+
+    await until(have_expired)
+    assert await kv.get("lasting") == 1
+
+
+async def use_locks(client):
+    async with client.lock("l") as first:
+        token = first.token
+    async with client.lock("l") as second:
+        assert second.token > token
+
+
+async def use_stores(client):
+    store = client.store("s", consistency="strong")
+    await store.cas("k", 1, version=0)
+    assert await store.get("k") == 1
+    await client.store("weak").or_set("set").add("a")
+    assert set(await client.store("weak").or_set("set").value()) == {"a"}
+    assert await client.delete_store("s")
+
+
+async def use_queues(client):
+    async def size(value):
+        return len(value)
+
+    queue = client.queue("q", retry=quorate.Retry(2, on=OSError), key_limit=1)
+    jobs = [await client.queue("q").put("a"), await queue.put(LARGE, key="k", expires=600)]
+    jobs += await queue.put_many(["bb", "ccc"])
+    pipeline = client.queue("p", stages=[size, str])
+    jobs.append(await pipeline.put("dddd"))
+    workers = [asyncio.create_task(queue.work(size)), asyncio.create_task(pipeline.work())]
+    assert await asyncio.gather(*jobs) == [1, len(LARGE), 2, 3, "4"]
+    for worker in workers:
+        worker.cancel()
+    await asyncio.wait(workers)
+    job = await queue.put("by hand")
+    await (await anext(queue.take())).done("ok")
+    assert await job == "ok"
+    await queue.delete()
+
+
+async def use_topics(client):
+    topic = client.topic("t")
+    await topic.publish("subject", 1)
+    assert (await anext(topic.watch(after=0))).value == 1
+    assert (await anext(topic.watch(group="g", after=0))).value == 1
+
+
+async def use_agents(client):
+    mirror = client.agents.get("mirror")
+    assert await mirror.echo(LARGE) == LARGE
+    assert [number async for number in mirror.count(3)] == [0, 1, 2]
+    mirror.options(delivery="at_least_once").tell.note("told")
+    assert await until(mirror.note) == ["told"]
+    assert await client.agents.dead_letters() == []
+    run = await client.runs.start(mirror.size("abc"))
+    await run.send("go", None)
+    assert await run == 3
+    assert [listed.id for listed in await client.runs.list()] == [run.id]
+    await client.runs.schedule("hourly", mirror.size("a"), every=3600)
+    assert [schedule.name for schedule in await client.runs.schedules()] == ["hourly"]
+
+
+async def use_everything(address):
+    async with quorate.connect(address, timeout=60, ttl=120, silence=60) as client:
+        for use in (use_keys, use_locks, use_stores, use_queues, use_topics, use_agents):
+            await use(client)
+        assert client.statistics()["connections_total"] == 1
+
+
+async def connect(address):
+    """Print the error of `connect`, whose timeout is longer than that of the test."""
+    try:
+        async with quorate.connect(address, timeout=600):
+            print("connected")
+    except quorate.QuorateError as error:
+        print(type(error).__name__, error)
 
 
 async def host(folder, address):
+    """Print "ready", and serve until the standard input is closed."""
     async with quorate.Host("a", data=folder, admin=address) as own:
         await own.ready(60)
         await own.agents.start(Mirror, "mirror", timeout=60)
-        await ready()
-
-
-async def member(name, folder, a, b, secret, admin=None):
-    peers = {"a": a, "b": b}
-    async with quorate.Host(name, data=folder, peers=peers, secret=secret, admin=admin) as own:
-        await own.ready(60)
-        await ready()
-
-
-async def worker(address):
-    async def handle(value):
-        return ["old", len(value)]
-
-    async with quorate.connect(address, timeout=60) as client:
-        working = asyncio.create_task(client.queue("q").work(handle, concurrency=4))
-        await ready()
-        working.cancel()
-        await asyncio.wait([working])
-
-
-async def chat_host(folder, address):
-    from quorate.hosts.adapters import versions
-
-    versions.require_version = lambda *_: None  # 0.2.0 accepts only an older Pydantic AI
-    from quorate.ai import Chat
-
-    async with quorate.Host("a", data=folder, admin=address) as own:
-        await own.ready(60)
-        await own.agents.start(Chat, "chat", args={"model": "test"}, timeout=60)
-        await own.agents.start(Mirror, "mirror", timeout=60)
-        await ready()
-
-
-async def naive_reader(address):
-    """Read naive datetimes in every way. Print each result, and the number of connections."""
-
-    async def take():
-        return await value(anext(client.queue("q").take()))
-
-    async def work():
-        seen = asyncio.Queue()
-        async with asyncio.TaskGroup() as tasks:
-            worker = tasks.create_task(client.queue("work").work(seen.put))
-            while (last := await seen.get()) != "next":
-                pass
-            worker.cancel()
-        return last
-
-    async def result():
-        return await (await client.queue("done").get("job"))
-
-    async def tell():
-        agent.options(delivery="at_least_once").tell.now()
-        agent.options(delivery="at_least_once").tell.note()
-        while not await client.kv.get("noted"):  # noqa: ASYNC110 - another process writes it
-            await asyncio.sleep(0.05)
-        return await client.agents.dead_letters()
-
-    async def values(listing):
-        return [item.value for item in await listing]
-
-    async def value(item):
-        return (await item).value
-
-    async def answer(run):
-        return await run
-
-    async with quorate.connect(address, timeout=60, silence=60) as client:
-        store, agent, run = client.store("s"), client.agents.get("till"), client.runs.get("run")
-        reads = {
-            "store": lambda: store.get("k"),
-            "entry": lambda: store.get_entry("k"),
-            "siblings": lambda: store.siblings("k"),
-            "set": store.or_set("set").value,
-            "request": lambda: client.request("kv.get", key="k"),
-            "reply": lambda: agent.options(retry=3).now(),
-            "stream": lambda: anext(aiter(agent.moments())),
-            "agents": client.agents.list,
-            "run": lambda: answer(run),
-            "steps": lambda: value(anext(run.watch())),
-            "key": lambda: client.kv.get("k"),
-            "range": lambda: values(client.kv.range("k")),
-            "watch": lambda: value(anext(client.kv.watch("k", after=0))),
-            "job": take,
-            "result": result,
-            "tell": tell,
-            "worker": work,
-            "topic": lambda: value(anext(client.topic("t").watch(after=0))),
-            "error": agent.fail,
-            "bytes": lambda: store.get("bytes"),
-        }
-        for name, read in reads.items():
-            try:
-                result = repr(await asyncio.wait_for(read(), 20))
-            except Exception as error:
-                result = f"{type(error).__name__} {getattr(error, 'outcome', '')} {error}"
-            print(name, " ".join(result.split()))
-        print("connections", client.statistics()["connections_total"])
+        print("ready", flush=True)
+        await asyncio.to_thread(sys.stdin.read)
 
 
 if __name__ == "__main__":

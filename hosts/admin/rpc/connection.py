@@ -61,14 +61,9 @@ PLAIN_PULSE: Final = pack((0,), "a pulse")
 
 
 class CallHandler:
-    """Serves one client. `on_order(name, result)` is called after each write or forbidden call.
+    """Serves one client. `on_order(name, result)` is called after each write or forbidden call."""
 
-    For `route`, see `frames.route_of`.
-    """
-
-    def __init__(
-        self, host: Host, role: Role, route: list[Any], on_order: Callable[[str, str], None]
-    ) -> None:
+    def __init__(self, host: Host, role: Role, on_order: Callable[[str, str], None]) -> None:
         self._host = host
         self._role: Role = role
         self._on_order = on_order
@@ -85,7 +80,7 @@ class CallHandler:
         self._sending_since, self._sending_bytes = self._now(), 0
         self._open_bytes = self._unsent_bytes = self._deferred_bytes = 0
         self._changing: set[asyncio.Task[Any]] = set()
-        self._route = route
+        self._route: list[Any] = []
         self._addresses: list[bytes] | None = None
 
     def on_frame(self, data: object) -> None:
@@ -122,8 +117,9 @@ class CallHandler:
                 self._send(frames.DROPPED, request, None)
         return data
 
-    def announce(self) -> None:
-        """Tell the client this host's release and calls."""
+    def announce(self, route: list[Any]) -> None:
+        """Tell the client this host's release and calls. For `route`, see `frames.route_of`."""
+        self._route = route
         about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
         self._send(frames.ABOUT, NOTICE, about)
 

@@ -78,7 +78,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             trace.order(request, name.partition(" ")[0], f"a client's {name}{with_token}", end)
 
     call.host.check()
-    request_handler = CallHandler(call.host, call.role, _route_of(request), on_order)
+    request_handler = CallHandler(call.host, call.role, on_order)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     sender = start_task(
         asyncio.get_running_loop(), _send_frames(ws, request_handler), name="client writer"
@@ -109,7 +109,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
                 trace.refused(request, str(refusal))
                 await _refuse_first_call(ws, refusal)
                 return ws
-            request_handler.announce()
+            request_handler.announce(_route_of(request))
             call.host.survey.clients.on_connected(request_handler.client)
             request.app[HEARTBEATS].add(request_handler)
             await _receive_frames(ws, request_handler)

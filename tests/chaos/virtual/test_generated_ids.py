@@ -207,20 +207,6 @@ def test_retried_increments_count_once_under_faults() -> None:
 
 
 @pytest.mark.runner(run=run)
-async def test_nothing_is_forgotten_before_the_switch() -> None:
-    async with VirtualCluster.local(1, command_version_max=7) as cluster:
-        host = cluster.hosts["a"]
-        await host.kv.put("key", 1, retry=2)
-        await asyncio.sleep(3)
-        size_bytes = host.runtime.group.machine.requests_size_bytes
-        assert size_bytes
-        await host.finalize_upgrade()
-        await host.kv.put("key", 1, retry=2)
-        await asyncio.sleep(3)
-        assert host.runtime.group.machine.requests_size_bytes == size_bytes
-
-
-@pytest.mark.runner(run=run)
 async def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(request_id_release, "TRACKED_IDS_MAX", 2)
     async with VirtualCluster.local(1) as cluster:

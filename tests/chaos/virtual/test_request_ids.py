@@ -13,16 +13,13 @@ from typing import Any
 
 import pytest
 
-from quorate import NotCommitted, OutcomeUnknown, QuorateError, Refused, Unavailable, WrongType
+from quorate import OutcomeUnknown, QuorateError, Refused, Unavailable, WrongType
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store import request_ids
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.core.group import request_id_expiry
-from quorate.core.group.command_versions import COMMANDS
 from quorate.core.group.idempotency import key_of
 from quorate.core.group.txn import Then, get, put
-from quorate.core.machine.commands import RELEASED_VERSION
-from quorate.hosts.runtime.runtime import Runtime
 from tests.chaos.virtual.support import FAST, run, run_seeded
 
 
@@ -81,30 +78,6 @@ def test_a_request_that_is_retried_until_answered_happens_once(seed: int) -> Non
         await cluster.complete()
         record = await kv.get_record("k", timeout=30)
         assert record is not None and record.version == 61
-
-    run(cluster, scenario())
-
-
-def test_no_host_that_would_stop_at_an_id_is_sent_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = VirtualCluster(3, dict(FAST), seed=2)
-    tell = Runtime.tell
-
-    def as_released(self: Runtime) -> Any:
-        about = dict(tell(self))
-        return about if self.host_id != "c" else {**about, COMMANDS: RELEASED_VERSION}
-
-    monkeypatch.setattr(Runtime, "tell", as_released)
-
-    async def scenario() -> None:
-        a = cluster.hosts["a"]
-        with pytest.raises(NotCommitted, match="start or upgrade c,"):
-            await a.kv.put("k", 1, request_id="r-1")
-        await a.kv.put("k", 1)
-        monkeypatch.undo()
-        await cluster.restart("c")
-        await cluster.hosts["c"].kv.put("k", 2, request_id="r-1")
-        await cluster.kill("b")
-        assert (await a.kv.put("k", 3, request_id="r-1")).revision == 2, "the log says so for good"
 
     run(cluster, scenario())
 

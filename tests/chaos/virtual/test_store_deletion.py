@@ -87,11 +87,9 @@ def test_a_cache_follows_a_store_that_was_created_again():
     run_scenario(scenario())
 
 
-def test_deletion_waits_for_an_upgrade_and_spares_internal_stores():
+def test_deletion_spares_internal_stores():
     async def scenario():
-        async with VirtualCluster.local(3, command_version_max=9, **FAST) as cluster:
-            with pytest.raises(quorate.NotCommitted, match="finalize"):
-                await cluster.hosts["a"].delete_store("s")
+        async with VirtualCluster.local(3, **FAST) as cluster:
             with pytest.raises(quorate.UsageError, match="own"):
                 await cluster.hosts["a"].delete_store("quorate.agents")
 

@@ -4,9 +4,7 @@ import asyncio
 
 import pytest
 
-import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.version import COMMAND_VERSION
 from tests.scenarios import FAST
 
 STEP_S = 0.0005
@@ -72,49 +70,3 @@ async def test_a_request_continues_when_the_definition_of_its_store_arrives():
         request = await waiting(stores.request_handler._await_definition("new"))
         cluster.hosts["b"].store("new")
         await result_as_soon_as(lambda: stores.plane.catalog.peek("new"), request)
-
-
-async def test_finalizing_returns_with_the_switch():
-    async with VirtualCluster.local(3, **FAST, command_version_max=4) as cluster:
-        host = cluster.hosts["a"]
-        await asyncio.sleep(1)
-        call = asyncio.ensure_future(host.finalize_upgrade())
-        await result_as_soon_as(
-            lambda: host.runtime.group.machine.command_version == COMMAND_VERSION, call
-        )
-
-
-async def test_the_wait_for_a_switch_ends_at_its_deadline_or_with_the_host():
-    async with VirtualCluster.local(1, **FAST, command_version_max=4) as cluster:
-        versions = cluster.hosts["a"].runtime.group.versions
-        assert not await versions.wait_for_switch(COMMAND_VERSION, 1)
-        call = await waiting(versions.wait_for_switch(COMMAND_VERSION, 60))
-    with pytest.raises(quorate.Stopped):
-        await asyncio.wait_for(call, STEP_S)
-
-
-async def test_an_old_worker_behind_a_large_job_wakes_for_a_small_job_and_for_a_stop():
-    async with VirtualCluster.local(1, **FAST) as cluster:
-        host = cluster.hosts["a"]
-        workers = host.runtime.queues.old_workers
-        await host.queue("q").put(LARGE)
-        take = await waiting(workers.take("q", 0, 30))
-        small = await host.queue("q").put(1)
-        assert (await asyncio.wait_for(take, 0.05))["id"] == small.id
-        take = await waiting(workers.take("q", 0, 30))
-    with pytest.raises(quorate.Stopped):
-        await asyncio.wait_for(take, STEP_S)
-
-
-async def test_a_large_value_waits_for_an_imminent_switch_but_not_past_its_deadline(monkeypatch):
-    async with VirtualCluster.local(3, **FAST, command_version_max=4) as cluster:
-        leader = await cluster.leader()
-        group = next(host for host in cluster.hosts.values() if host is not leader).group
-        monkeypatch.setattr(group.versions, "why_not", lambda _: "")
-        with pytest.raises(quorate.NotCommitted, match="about to finish"):
-            await asyncio.wait_for(group.large.begin(1), 1)
-        call = await waiting(group.large.begin(60))
-        await asyncio.gather(
-            leader.finalize_upgrade(),
-            result_as_soon_as(lambda: group.machine.command_version == COMMAND_VERSION, call),
-        )

@@ -32,7 +32,7 @@ def test_the_class_and_the_wait_are_kept(kind, transport):
 
 
 @pytest.mark.parametrize("kind", PLAIN)
-def test_http_and_earlier_releases_see_the_plain_refusal(kind):
+def test_http_sees_the_plain_refusal(kind):
     error, plain = kind("busy", retry_after=0.7), PLAIN[kind]("busy", retry_after=0.7)
     parts = error_parts(error)
     del parts[3][IS_TIMEOUT]
@@ -52,7 +52,7 @@ def test_a_mailboxs_refusal_keeps_its_classes_over_two_hops(first, second):
     assert (str(error), error.retry_after, error.outcome) == ("busy", 0.7, "not_applied")
 
 
-def test_http_and_earlier_releases_know_the_name_of_a_mailboxs_refusal():
+def test_http_knows_the_name_of_a_mailboxs_refusal():
     error, plain = MailboxTimeout("busy", retry_after=0.7), OverloadTimeout("busy", retry_after=0.7)
     parts = error_parts(error)
     assert "quorate.core.errors.MailboxFull" in parts[3].pop("classes")

@@ -98,25 +98,3 @@ def test_many_siblings_travel_by_their_writers() -> None:
     split.town["a"].put("k", "one")
     assert split.sync().complete
     assert split.town["b"].get("k") == "one"
-
-
-@pytest.mark.parametrize("newer", ["a", "b"])
-def test_a_host_of_an_older_version_gets_a_large_set(newer: str) -> None:
-    """It says nothing of parts, and knows no `seen`: it is given all of them."""
-    split = apart()
-    older = "b" if newer == "a" else "a"
-
-    def hears(message: dict[str, Any], receive: Any, peer: str) -> None:
-        assert message.get("o") not in ("seen", "part")
-        receive(peer, {name: value for name, value in message.items() if name != "cuts"})
-
-    for host, receive in list(split.network.receive.items()):
-        split.network.receive[host] = lambda peer, message, receive=receive: hears(
-            message, receive, peer
-        )
-    fill(split, newer, ELEMENTS)
-    fill(split, older, ["small"], "other")
-    assert split.sync().complete
-    assert element_set(split, older) == {*ELEMENTS}
-    assert element_set(split, newer, "other") == {"small"}
-    assert len(split.town.digests()) == 1

@@ -1,4 +1,4 @@
-"""Results and comparisons that do not mean what they seem to cause one warning."""
+"""Results and comparisons that do not mean what they seem to cause a warning or an error."""
 
 from collections import Counter
 from decimal import Decimal
@@ -12,6 +12,11 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 
 class Status(Enum):
     NEW = "new"
+    PAID = "paid"
+
+
+class Sentinel(Enum):
+    MISSING = "new"
 
 
 class Name(StrEnum):
@@ -42,9 +47,6 @@ MISTAKES = {
     "> 9.5 compares encoded bytes": lambda host: compared(9.5),
     "> -1 compares": lambda host: compared(-1),
     "Decimal": lambda host: compared(Decimal(5)),
-    "type=Status": lambda host: host.kv.get("key", default=Status.NEW),
-    "a stored Counter": lambda host: host.kv.get("key", default=Counter()),
-    "a stored Status": lambda host: host.agents.get(Holder, "holder").read(False),
 }
 
 
@@ -56,6 +58,8 @@ async def correct_program(host):
     await host.kv.get("missing", default=Status.NEW)
     await host.kv.get("key", default=Status.NEW, type=Status)
     await host.kv.get("key", default=Name.NEW)
+    await host.kv.get("key", default=Sentinel.MISSING)
+    await host.kv.get("counts", default=Status.NEW)
     await host.agents.get(Holder, "holder").read(True)
 
 
@@ -63,6 +67,7 @@ def twice(program):
     async def main():
         async with VirtualCluster.local(1) as cluster:
             await cluster.hosts["a"].kv.put("key", Status.NEW)
+            await cluster.hosts["a"].kv.put("counts", Counter("ab"))
             for _ in range(2):
                 await program(cluster.hosts["a"])
 
@@ -74,6 +79,19 @@ def test_a_mistake_is_reported_once(words, usage_log):
     twice(MISTAKES[words])
     (text,) = usage_log()
     assert words in text
+
+
+UNTYPED_READS = {
+    "key 'key' .* 'new'.* pass type=Status": lambda host: host.kv.get("key", default=Status.PAID),
+    "default is a Counter": lambda host: host.kv.get("counts", default=Counter()),
+    "pass type=Status": lambda host: host.agents.get(Holder, "holder").read(False),
+}
+
+
+@pytest.mark.parametrize("words", UNTYPED_READS)
+def test_a_read_that_would_not_return_the_type_of_its_default_is_refused(words):
+    with pytest.raises(quorate.UsageError, match=words):
+        twice(UNTYPED_READS[words])
 
 
 def test_a_correct_program_sees_no_warning(usage_log):

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc.connection import CALLS, NOTICE, CallHandler
+from quorate.hosts.admin.rpc.connection import CallHandler
 from quorate.hosts.client import calls, connection, frames
 from tests.hosts.client.cluster_support import Shop, connected, scenario, served, signs, until
 
@@ -25,17 +25,6 @@ async def test_writes_wait_for_room_in_order(size_bytes):
         await asyncio.gather(*(client.kv.put(f"k/{n:02}", bytes(size_bytes)) for n in range(60)))
         watch = host.kv.watch("k/", after=0)
         assert [(await anext(watch)).key for _ in range(60)] == [f"k/{n:02}" for n in range(60)]
-
-
-@scenario
-async def test_a_host_that_announces_no_limit_gets_no_more_than_the_old_one(monkeypatch):
-    about = {"release": "0.2.0", "calls": sorted(CALLS)}
-    monkeypatch.setattr(
-        CallHandler, "announce", lambda self: self._send(frames.ABOUT, NOTICE, about)
-    )
-    monkeypatch.setattr(frames, "OLD_CALLS_MAX", 20)
-    async with connected() as (_, client):
-        assert await asyncio.gather(*(client.kv.get("k") for _ in range(60))) == [None] * 60
 
 
 @scenario

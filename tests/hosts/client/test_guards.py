@@ -122,7 +122,8 @@ async def test_pages_other_protocols_and_other_frames_are_refused() -> None:
             with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
                 await http.ws_connect(url, **ours | how)
             assert refused.value.status == status
-        async with http.ws_connect(url, **ours) as ws:
+        async with http.ws_connect(url, **ours, headers={frames.CLIENT_HEADER: "0.4.0 test"}) as ws:
+            assert frames.read_reply(await ws.receive_bytes()).kind == frames.ABOUT
             await ws.send_bytes(call(1, "stop", pack((), "")))
             assert "knows no call" in str(unpack(frames.read_reply(await ws.receive_bytes()).body))
             with pytest.raises(quorate.NotCommitted, match="is not accepting clients"):

@@ -138,24 +138,6 @@ async def test_a_host_that_cannot_serve_is_noticed_within_one_pulse() -> None:
 
 
 @scenario
-async def test_only_clients_that_ask_for_heartbeats_get_them(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async with hosts() as cluster:
-        with monkeypatch.context() as patch:
-            patch.setattr(frames, "HEARTBEATS_HEADER", "Nothing")  # as in the releases
-            old: Any = quorate.connect(ports(cluster), **PATIENT)
-        new: Any = quorate.connect(ports(cluster), **PATIENT)
-        async with old, new:
-            await until(lambda: new._parts.link.connection.heartbeat_at > float("-inf"))
-            connection = old._parts.link.connection
-            heard = connection.frames_heard
-            await until(lambda: connection.frames_heard > heard)
-            assert connection.serves
-            assert connection.heartbeat_at == float("-inf")
-
-
-@scenario
 async def test_an_idle_client_learns_that_its_host_has_no_majority() -> None:
     async with hosts(3) as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
         link: Any = client._parts.link

@@ -5,7 +5,8 @@ from unittest.mock import patch
 
 import pytest
 
-from quorate.core.group.group import Group
+from quorate import UsageError
+from quorate.core.machine import commands
 from tests.hosts.client.cluster_support import connected, scenario
 
 pytestmark = pytest.mark.processes
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.processes
 async def test_increments_fall_back_and_updates_have_their_own_revisions():
     async with connected() as (_, client):
         kv = client.kv
-        with patch.object(Group, "may_use", return_value=False):
+        with patch.object(commands, "increment", side_effect=UsageError):
             assert await kv.increment("n", request_id="r", ttl=600) == 1
             assert [await kv.increment("n"), await kv.increment("n", retry=3)] == [2, 3]
         assert await kv.increment("n", request_id="r", ttl=600) == 1

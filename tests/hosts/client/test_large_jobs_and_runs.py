@@ -2,14 +2,11 @@
 
 import asyncio
 import os
-from types import SimpleNamespace
 
 import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc import endpoint
-from quorate.hosts.client import frames, values
 from quorate.hosts.deploy_check.backup_runs import snapshot_of
 from quorate.hosts.deploy_check.check import RunCheck
 from tests.hosts.client.cluster_support import AGAIN, PATIENT, connected, hosts, scenario
@@ -17,7 +14,6 @@ from tests.hosts.client.cluster_support import AGAIN, PATIENT, connected, hosts,
 pytestmark = pytest.mark.processes
 
 SIZE_BYTES = 32 << 20 if os.environ.get("QUORATE_SOAK") else 1_100_000
-OLD_RELEASE = {"LARGE_PROTOCOL": "unknown"}
 
 
 async def reverse(data):
@@ -68,30 +64,6 @@ async def test_http_lists_the_size_of_a_job_and_gives_its_value_to_a_worker():
         assert (listed["value"], listed["value_cut"]) == ("a large value of 1,100,005 bytes", True)
         taken = await (await http.post(f"{url}/jobs:take", json={})).json()
         assert taken["job"]["value"] == "x" * 1_100_000
-
-
-@scenario
-async def test_an_old_client_gets_an_error_instead_of_a_frame_that_it_cannot_read(monkeypatch):
-    monkeypatch.setattr(values, "OLD_BODY_BYTES_MAX", 5000)
-    async with connected() as (host, client):
-        await host.kv.put("k", bytes(6000))
-        assert await client.kv.get("k") == bytes(6000)
-        old = quorate.connect(host.admin_address, **PATIENT)
-        monkeypatch.setattr(endpoint, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
-        async with old:
-            with pytest.raises(quorate.LimitExceeded, match="limit of 5000"):
-                await old.kv.get("k")
-
-
-@scenario
-async def test_a_call_that_an_old_host_cannot_read_fails_and_keeps_the_connection(monkeypatch):
-    monkeypatch.setattr(endpoint, "frames", SimpleNamespace(**vars(frames) | OLD_RELEASE))
-    async with connected() as (host, client):
-        await host.agents.start(Mirror, "mirror")
-        mirror = client.agents.get("mirror")
-        with pytest.raises(quorate.LimitExceeded, match="is upgraded; it was not sent"):
-            await mirror.echo(bytes(frames.OLD_BODY_BYTES_MAX))
-        assert await mirror.echo(1) == 1
 
 
 @scenario

@@ -60,7 +60,7 @@ def test_a_page_takes_what_fits_and_always_one_row():
 
 @pytest.mark.parametrize("bug", [False, True])
 def test_a_client_lists_more_than_one_message_holds(bug, monkeypatch):
-    monkeypatch.setattr(values, "BODY_BYTES_MAX", values.OLD_BODY_BYTES_MAX)  # the lower limit
+    monkeypatch.setattr(values, "BODY_BYTES_MAX", 16 << 20)
     if bug:
         monkeypatch.setattr(pagination, "size_of", lambda _: 0)
 

@@ -81,7 +81,6 @@ async def test_workers_on_a_client_and_a_host_share_a_batch():
         return asyncio.create_task(process.queue("q").work(handle, concurrency=8, ttl=30))
 
     async with connected() as (host, client):
-        await host.finalize_upgrade()
         workers = [start_worker(host, "host"), start_worker(client, "client")]
 
         def standing_takes():

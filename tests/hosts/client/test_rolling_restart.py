@@ -11,7 +11,6 @@ import pytest
 
 import quorate
 from quorate.hosts.admin.server import AdminServer
-from quorate.hosts.client import frames
 from quorate.hosts.client.dial import Dialler, usable_peers
 from quorate.hosts.membership.client_redirect import admin_address
 from tests.certificates import dev_certificates
@@ -117,27 +116,6 @@ async def test_a_call_that_outlasts_the_grace_period_is_cut_off(
             signs["go"].set()
     assert ("left before it answered" in str(raised.value)) != bug
     assert ("still open after 0.2 s" in caplog.text) != bug
-
-
-@scenario
-async def test_a_client_without_notices_gets_its_open_calls_answered(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async with hosts(3) as cluster:
-        await slow_agent(cluster)
-        with monkeypatch.context() as patch:
-            patch.setattr(frames, "NOTICES_HEADER", "Nothing")  # as in release c28c9a2
-            client = quorate.connect(ports(cluster), **PATIENT)
-        async with client:
-            answer = asyncio.ensure_future(client.agents.get(Slow, "slow").answer())
-            await signs["asked"].wait()
-            stopping = asyncio.create_task(cluster.stop_host("a"))
-            assert await client.kv.increment("n") == 1
-            assert client.statistics()["host"] == "a"
-            signs["go"].set()
-            assert await answer == "done"
-            await stopping
-            assert await client.kv.increment("n") == 2
 
 
 @scenario

@@ -9,7 +9,6 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.errors import UsageError
-from quorate.core.machine.commands import STAGE_NAMES_VERSION
 from quorate.core.machine.jobs import job_commands, jobs, stage_names
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.jobs.job_rows import JobRow
@@ -139,11 +138,6 @@ def test_jobs_that_stay_delayed_for_an_old_worker_are_caught(monkeypatch):
     monkeypatch.setattr(JobRow, "is_misplaced", False)
     with pytest.raises(TimeoutError):
         run(old_worker_beside_new_ones(1))
-
-
-def test_the_position_decides_below_the_command_version():
-    deployed, _, _ = run(deploy("abc", 1, "xabc", command_version_max=STAGE_NAMES_VERSION - 1))
-    assert deployed == ["a 7/1", "b 7/2", "c 7/3"]
 
 
 async def test_a_job_without_names_keeps_its_position(monkeypatch):

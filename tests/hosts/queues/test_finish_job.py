@@ -7,13 +7,11 @@ import pytest
 import quorate
 from quorate import Else, If, Then, exists, finish_job, put
 from quorate.core.machine import ops
-from quorate.core.machine.commands import FINISH_JOB_VERSION, FINISH_TOKEN_VERSION
 from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.queue import Stage
 from quorate.hosts.queues import fetcher
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, on_three_hosts, roles, with_and_without_bug
-from tests.scenarios import add_old_member
 
 
 async def running_job(queue):
@@ -105,27 +103,6 @@ def test_a_token_stops_a_worker_that_has_lost_its_job(has_token):
         assert await kv.get("result") == winner.token
         with pytest.raises(quorate.UsageError, match="token"):
             await kv.txn(Then(finish_job("q", lost.id, token="1")))
-
-    scenario()
-
-
-@pytest.mark.parametrize("version", [FINISH_JOB_VERSION, FINISH_TOKEN_VERSION])
-def test_finish_job_is_refused_until_all_members_have_it(version, monkeypatch):
-    upgrade = add_old_member(monkeypatch, lacks=version)
-
-    @on_three_hosts
-    async def scenario(cluster, _):
-        kv = cluster.hosts["a"].kv
-        job = await running_job(cluster.hosts["a"].queue("q"))
-        token = job.token if version == FINISH_TOKEN_VERSION else None
-        then = Then(put("result", 1), finish_job("q", job.id, token=token))
-        with pytest.raises(quorate.UsageError, match=r"^finish_job.* upgrade the hosts") as raised:
-            await kv.txn(then)
-        assert ("token=" in str(raised.value)) == (token is not None)
-        assert await kv.get("result") is None
-        upgrade()
-        await pause(2)
-        assert (await kv.txn(then)).results == [1, True]
 
     scenario()
 

@@ -5,8 +5,6 @@ from collections import Counter
 
 import pytest
 
-import quorate
-from quorate.core.machine.commands import OFFERS_VERSION
 from quorate.core.machine.jobs import jobs as machine_jobs
 from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.machine.jobs.job_rows import JobRow
@@ -14,7 +12,6 @@ from quorate.hosts.queues import fetcher, handler_runner
 from quorate.hosts.queues.waits import Waits
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, now, on_three_hosts, roles, with_and_without_bug
-from tests.scenarios import add_old_member
 
 
 async def echo(value):
@@ -241,21 +238,3 @@ def test_a_crash_after_the_confirmation_counts_at_once(is_injected, monkeypatch)
     scenario()
     with fails_if(is_injected):
         assert found == ["done", 1]
-
-
-def test_offers_begin_with_their_command_version(monkeypatch):
-    upgrade = add_old_member(monkeypatch, lacks=OFFERS_VERSION)
-
-    @on_three_hosts
-    async def scenario(cluster, beside):
-        host = cluster.hosts["a"]
-        queue: quorate.Queue[int] = host.queue("q")
-        for status in ("waiting", "running"):
-            await start_idle(beside, cluster.hosts["b"].queue("q"))
-            await (await queue.put(0))
-            job = await queue.put(1)
-            assert host.runtime.group.machine.jobs.row("q", job.id).status == status
-            upgrade()
-            await pause(2)
-
-    scenario()

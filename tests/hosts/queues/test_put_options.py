@@ -9,13 +9,12 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import codec
-from quorate.core.errors import Unsupported
 from quorate.core.machine.jobs import job_commands
 from quorate.hosts.admin.rpc import queues as handlers
 from quorate.hosts.admin.rpc.call import checked
 from quorate.hosts.api import queues as http
 from quorate.hosts.client.queues import RemoteJobs
-from quorate.hosts.queues.job_service import PLAIN, _options
+from quorate.hosts.queues.job_service import PLAIN, encode_options
 from quorate.hosts.queues.worker_messages import PutOptions
 from tests.scenarios import FAST, run_scenario
 
@@ -28,8 +27,7 @@ SAMPLES = {
     "declared": {"jobs_max": 7},
 }
 """A value other than the default for each option."""
-FIRST_RELEASE = ("priority", "delay_s", "carried")
-RELEASED = (*FIRST_RELEASE, "key", "expires_s", "declared")
+RELEASED = ("priority", "delay_s", "carried", "key", "expires_s", "declared")
 
 
 def sample(option):
@@ -51,18 +49,16 @@ class Link(Mock):
     """Passes a client's calls through the codec and the host's handlers to `jobs`."""
 
     async def change(self, name, _left_s, *args):
-        if self.is_old and name != "jobs.put":
-            raise Unsupported(name)
         self.sent = codec.loads(codec.dumps(args))
         handler, call = getattr(handlers, name.removeprefix("jobs.")), Mock()
         call.host.runtime.queues = self.jobs
         return await handler(call, *checked(handler, self.sent, name))
 
 
-def send(options, method="put", *, is_old=False):
+def send(options, method="put"):
     """Return the options as they were on the wire, and as the host's `Jobs` received them."""
     jobs = AsyncMock(**{"put.return_value": None, "put_many.return_value": (2, [])})
-    link = Link(is_old=is_old, jobs=jobs)
+    link = Link(jobs=jobs)
     values = ("a", b"\0") if method == "put" else ([("a", b"\0"), ("b", b"\0")],)
 
     async def put():
@@ -88,7 +84,7 @@ def test_every_keyword_changes_the_stored_job(method):
             for name in KEYWORDS:
                 assert await stored(host, **{name: sample(name)}) != await stored(host), (
                     f"Queue.{method} drops {name}=: pass it through PutOptions, "
-                    "job_service._options, job_commands.Options and JobApplier.put"
+                    "encode_options, job_commands.Options and JobApplier.put"
                 )
 
     run_scenario(compare())
@@ -110,16 +106,6 @@ def test_an_option_of_a_client_reaches_the_host(field, method):
     assert send(options, method)[1] == options, f"RemoteJobs.{method} drops {field}"
 
 
-@pytest.mark.parametrize("field", PutOptions._fields)
-def test_an_option_that_an_old_host_lacks_is_refused(field):
-    options = PLAIN._replace(**{field: sample(field)})
-    if field in (*FIRST_RELEASE, "declared"):  # such a host deletes no queue, so restores none
-        assert send(options, is_old=True)[0] == [getattr(options, name) for name in FIRST_RELEASE]
-    else:
-        with pytest.raises(quorate.NotCommitted, match="upgrade the hosts"):
-            send(options, is_old=True)
-
-
 def test_a_host_refuses_an_option_of_a_later_release():
     with pytest.raises(quorate.UsageError):
         send((*PLAIN, "unknown"), "put_many")
@@ -131,7 +117,7 @@ def test_released_options_keep_their_encoding():
     for method in ("put", "put_many"):
         assert send(options, method)[0] == list(map(sample, RELEASED)), f"RemoteJobs: {advice}"
     stored = [0, 60_000, 600_000, "tenant", sample("carried")]
-    assert codec.dumps(_options(options)) == codec.dumps(stored), f"Options: {advice}"
-    assert _options(PLAIN._replace(declared=sample("declared"))) is None
+    assert codec.dumps(encode_options(options)) == codec.dumps(stored), f"Options: {advice}"
+    assert encode_options(PLAIN._replace(declared=sample("declared"))) is None
     take = job_commands.exchange("q", 1, [], job_commands.Take(1, 2, 3, 4))[-1]
     assert take == (1, 2, 3, 4, 0, 0, 0, 0, "", 0, None), f"Take: {advice}"

@@ -13,7 +13,6 @@ from quorate.bench.simulated.cluster import metered_cluster
 from quorate.bench.simulated.loads import Subject, perform, start_workers
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine import limits
-from quorate.core.machine.commands import FILLING_PUT_VERSION, SHARED_BATCH_VERSION
 from quorate.core.machine.jobs import table
 from quorate.hosts.queues import fetcher, job_service
 from tests.async_tests import run_test
@@ -61,11 +60,6 @@ async def test_idle_processes_get_equal_shares(options):
 async def test_sharing_leaves_no_job_waiting_beside_an_idle_slot(retry):
     assert await shares(12, (8, 2, 8), retry=retry) == [2, 5, 5]
     assert await shares(30, (8, 2, 8), retry=retry) == [2, 8, 8]
-
-
-@pytest.mark.parametrize("retry", [1, 3])
-async def test_the_previous_command_version_still_fills_the_first_process(retry):
-    assert await shares(7, retry=retry, command_version_max=SHARED_BATCH_VERSION - 1) == [7]
 
 
 @with_and_without_bug
@@ -126,7 +120,6 @@ SHARED = {
     "large batch, slow job": {"rounds": [*STREAM, [0.08]], "jobs": 16},
     "large batch, long pause": {"rounds": STREAM, "jobs": 16, "idle_s": 5.1},
     "put_many": {"rounds": STREAM, "is_one_call": True},
-    "older version": {"rounds": STREAM, "command_version_max": FILLING_PUT_VERSION - 1},
 }
 
 
@@ -143,7 +136,6 @@ async def test_slow_jobs_reach_four_idle_processes(case):
         ("QUICK_MEMORY_MS", 60_000, "pause"),
         ("LARGE_BATCH_JOBS", 8, "pause"),
         ("LARGE_BATCH_MEMORY_MS", 60_000, "large batch, long pause"),
-        ("FILLING_PUT_VERSION", SHARED_BATCH_VERSION, "older version"),
     ],
 )
 def test_a_put_that_fills_too_readily_is_caught(name, value, case, monkeypatch):

@@ -125,14 +125,6 @@ async def test_a_crash_costs_a_prefetched_message_no_attempt(cluster, a, b, c):
     assert sorted(await dead(c)) == [(20, 2), (100, 2)]
 
 
-@scenario(command_version_max=9)
-async def test_nothing_is_prefetched_before_the_upgrade(cluster, a, b, c):
-    await backlog(a)
-    worker = await work_until_slow(b, [], 100)
-    assert len(claims(b)) == 1
-    worker.cancel()
-
-
 def overtake(share, index, plan, plan_releases=GroupConsumer._plan_releases):
     plan_releases(share, index, plan)
     plan.is_closed = False

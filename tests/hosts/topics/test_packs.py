@@ -1,12 +1,10 @@
 """Messages that are published together share a row, and behave like single messages."""
 
 import asyncio
-from unittest.mock import patch
 
 import pytest
 
 import quorate
-from quorate.core.group.command_versions import CommandVersions
 from quorate.hosts.topics import rows
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, read, scenario, values
@@ -38,15 +36,6 @@ async def test_concurrent_messages_share_rows_and_keep_their_order(cluster, a, b
         assert len({one.id for one in found}) == 301
         assert len({one.dot for one in receipts}) == 300
         assert len(stored(a, level)) <= 6
-
-
-@scenario()
-async def test_no_pack_is_written_while_a_member_cannot_read_it(cluster, a, b, c):
-    with patch.object(CommandVersions, "may_use", return_value=False):
-        for level in LEVELS:
-            await publish(b.topic("t"), range(10), consistency=level)
-        await pause(1)
-    assert [type(one) for one in stored(a, "t")] == [rows.Row] * 20
 
 
 @scenario()

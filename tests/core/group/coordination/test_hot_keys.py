@@ -2,7 +2,7 @@
 
 import asyncio
 from contextvars import ContextVar
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -21,8 +21,9 @@ from tests.hosts.topics.hosts import cut_off, heal, scenario
 caller = ContextVar("caller", default=None)
 
 
-def earlier_release():
-    return patch.object(Group, "may_use", return_value=False)
+def as_transactions():
+    """Make increments take the path of an amount that is too large for their own command."""
+    return patch.object(commands, "increment", side_effect=quorate.UsageError)
 
 
 async def outcomes(*calls):
@@ -48,7 +49,7 @@ async def test_an_increment_is_one_command(cluster, a, b, c):
 
 
 @scenario()
-async def test_increments_have_the_results_of_earlier_releases(cluster, a, b, c):
+async def test_increments_have_the_results_of_transactions(cluster, a, b, c):
     async def increment(value, by):
         await b.kv.put("n", value)
         return repr(await outcomes(b.kv.increment("n", by))), await b.kv.get("n")
@@ -56,7 +57,7 @@ async def test_increments_have_the_results_of_earlier_releases(cluster, a, b, c)
     await pause(1)
     for value in (0, -5, 2**64 - 1, -(2**64), 2**80, 2**4096 - 1, True, 1.0, "1", None, [1]):
         for by in (1, -1, 0, 2**63 - 1, 2**70, True, 1.5, None):
-            with earlier_release():
+            with as_transactions():
                 expected = await increment(value, by)
             assert await increment(value, by) == expected
 
@@ -72,18 +73,17 @@ async def test_an_increment_keeps_an_expiry(cluster, a, b, c):
     assert [(row.key, row.lease) for row in await b.kv.range()] == [("leased", lease.id)]
 
 
-@scenario(command_version_max=9)
-async def test_request_ids_hold_across_an_upgrade(cluster, a, b, c):
+@scenario()
+async def test_a_request_id_holds_for_both_forms_of_an_increment(cluster, a, b, c):
     async def increments(ids):
         return await outcomes(*(b.kv.increment("n", request_id=id_) for id_ in ids))
 
     await pause(1)
-    with patch.object(commands, "increment", side_effect=AssertionError):
+    with as_transactions():
         old = await increments("abc")  # two of them need further attempts
     assert set(old) == {1, 2, 3}
-    await b.runtime.group.versions.finalize(10)
     assert await increments("abcd") == [*old, 4]
-    with earlier_release():
+    with as_transactions():
         assert await increments("abcd") == [*old, 4]
     assert await b.kv.get("n") == 4
 
@@ -209,15 +209,14 @@ def give_receipts(errors):
 SHARING = test_updates_share_a_commit_and_keep_their_errors_and_contexts
 TIMEOUTS = test_each_update_has_its_own_timeout_and_a_truthful_outcome
 BUGS = [
-    (Group, "may_use", lambda *_: False, test_an_increment_is_one_command),
-    (Group, "may_use", lambda *_: True, test_request_ids_hold_across_an_upgrade),
-    (commands, "once", own_shape, test_request_ids_hold_across_an_upgrade),
+    (commands, "increment", Mock(side_effect=quorate.UsageError), test_an_increment_is_one_command),
+    (commands, "once", own_shape, test_a_request_id_holds_for_both_forms_of_an_increment),
     (KvSpace, "record", forget_lease, test_an_increment_keeps_an_expiry),
     (
         commands,
         "increment",
         lambda key, by, lease, ns: (ops.INCREMENT, ns, key, int(by), lease),
-        test_increments_have_the_results_of_earlier_releases,
+        test_increments_have_the_results_of_transactions,
     ),
     (
         data_growth,

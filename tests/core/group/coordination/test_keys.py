@@ -6,7 +6,6 @@ import pytest
 
 import quorate
 from quorate import If, Then, count, get_prefix, put
-from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.kv import KV
 from quorate.core.machine.txn import Transactions
 from tests.core.group.guards.hosts import scenario
@@ -26,14 +25,6 @@ async def test_a_count_is_compared_at_the_revision_of_the_write(a, b, c):
     for wrong in (count("seat/") == 1001, count("seat/") > -1, count(5) == 0):
         with pytest.raises(quorate.UsageError):
             await a.kv.txn(If(wrong))
-
-
-async def test_no_count_is_sent_while_a_member_would_not_understand_it():
-    async with VirtualCluster.local(3, command_version_max=3) as cluster:
-        a = cluster.hosts["a"]
-        with pytest.raises(quorate.NotCommitted, match=r"support.* on every member"):
-            await a.kv.txn(If(count("k") == 0), Then(put("k", 1)))
-        assert (await a.kv.txn(Then(get_prefix("k")))).results == [[]]
 
 
 @scenario

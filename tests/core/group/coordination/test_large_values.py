@@ -11,13 +11,12 @@ from quorate import Then
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group import large_values
 from quorate.core.machine import limits
-from quorate.core.machine.commands import JOBS_VERSION, LARGE_VERSION
 from quorate.core.machine.large_values import LargeValues
 from quorate.core.machine.store import LARGE
 from quorate.core.raft.config import RaftConfig
 from tests.core.group.coordination.support import big, use_every_call
 from tests.hosts.agents.runs.hosts import pause
-from tests.scenarios import FAST, add_old_member, run_scenario
+from tests.scenarios import FAST, run_scenario
 
 AGAIN = quorate.Retry(100, delay=0.05, delay_max=0.2)
 
@@ -114,20 +113,6 @@ async def test_a_slow_reader_reads_again_and_a_slow_watcher_is_notified(
     assert await host.kv.get("k") == big(2)
     assert "overwritten or deleted" in str((await anext(watch)).value)
     assert (await anext(watch)).value == big(2)
-
-
-def test_large_values_are_refused_with_an_older_member(small, monkeypatch):
-    upgrade = add_old_member(monkeypatch, lacks=LARGE_VERSION)
-
-    async def story(_, host):
-        await pause(2)
-        with pytest.raises(quorate.NotCommitted, match="start or upgrade old"):
-            await host.kv.put("k", big(1))
-        assert host.runtime.group.machine.log_version == JOBS_VERSION
-        upgrade()
-        await host.kv.put("k", big(1))
-
-    on_hosts(story, 3)
 
 
 def interrupted_upload(fault, hosts):

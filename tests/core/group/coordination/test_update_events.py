@@ -1,7 +1,7 @@
 """Updates that share a commit still look like one write after another."""
 
 import asyncio
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import pytest
 
@@ -94,12 +94,12 @@ def compete(cluster, updates, function_of, timeout_of=lambda _: None):
     )
 
 
-@pytest.mark.parametrize(("hosts", "version"), [(1, None), (3, None), (3, 4), (5, 10)])
+@pytest.mark.parametrize("hosts", [1, 3, 5])
 @pytest.mark.parametrize(
     "function_of", [append, append_long, lambda _: count_to_three], ids=["new", "long", "repeated"]
 )
-async def test_each_update_has_its_own_event(hosts, version, function_of):
-    async with VirtualCluster.local(hosts, **FAST, command_version_max=version) as cluster:
+async def test_each_update_has_its_own_event(hosts, function_of):
+    async with VirtualCluster.local(hosts, **FAST) as cluster:
         updates = Updates()
         await compete(cluster, updates, function_of)
         assert len(await updates.check(cluster.hosts["a"])) == 30
@@ -117,28 +117,16 @@ def count_with_padding(value):
     return [value[0] + 1, value[1]]
 
 
-@pytest.mark.parametrize(("version", "copies"), [(None, 1), (10, 2)])
-async def test_a_burst_sends_each_value_once_from_version_11(version, copies):
-    async with VirtualCluster.local(3, **FAST, command_version_max=version) as cluster:
+async def test_a_burst_sends_each_value_once():
+    async with VirtualCluster.local(3, **FAST) as cluster:
         await pause(1)
         host = cluster.hosts["b"]
         await host.kv.put("k", [0, bytes(20_000)])
         with patch.object(Group, "propose", autospec=True, side_effect=Group.propose) as propose:
             await asyncio.gather(*(host.kv.update("k", count_with_padding) for _ in range(40)))
         largest = max(len(codec.encode_value(call.args[1])) for call in propose.call_args_list)
-        assert largest // 20_000 == copies
+        assert largest // 20_000 == 1
         assert (await host.kv.get("k"))[0] == 40
-
-
-async def test_a_process_that_overestimates_the_version_stops_comparing_hashes():
-    async with VirtualCluster.local(3, **FAST, command_version_max=10) as cluster:
-        kv = cluster.hosts["b"].kv
-        await kv.put("k", [0, bytes(2000)])
-        count = Mock(side_effect=count_with_padding)
-        with patch.object(Group, "may_use", return_value=True):  # as a client answers
-            await asyncio.gather(*(kv.update("k", count) for _ in range(20)))
-        assert (await kv.get("k"))[0] == 20
-        assert count.call_count == 20 + 18  # one chain lost all links but its first
 
 
 @pytest.mark.parametrize("size_bytes", [100_000, 600_000])
