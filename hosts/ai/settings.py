@@ -56,7 +56,7 @@ NAMES: Final = tuple(one.name for one in fields(Settings))
 
 
 def settings_of(chat: Agent, changed: Mapping[str, Any] | None = None) -> Settings:
-    """Return a chat's options, with those that were changed. Raises `UsageError`."""
+    """Return a chat's options. `changed` is None for a chat that starts. Raises `UsageError`."""
     names, args = NAMES, {**chat.args, **(changed or {})}
     for key in changed or ():
         if key not in names:
@@ -109,9 +109,10 @@ def settings_of(chat: Agent, changed: Mapping[str, Any] | None = None) -> Settin
         given["retry"] = Retry(**cast(Any, retry)) if is_plain else retry_of(retry) or Retry(1)
     except (UsageError, TypeError) as error:
         problem = f"chat {chat.name!r}: retry is not a valid policy: {error}"
-        if "retry" in (changed or ()):
+        if changed is None or "retry" in changed:
             raise UsageError(problem) from error
-        log.warning("%s; the default applies", problem)  # earlier releases left the name free
+        # The stored args of a chat from before 0.3.0 may use the name for something else.
+        log.warning("%s; the default applies", problem)
         given["retry"] = TRIES
     return Settings(**given)
 

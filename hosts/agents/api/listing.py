@@ -9,7 +9,6 @@ from typing import Any, Final, NamedTuple, cast
 from quorate.core.errors import UsageError
 from quorate.core.machine.agents import agent_rows
 from quorate.core.pagination import LocalPages, Page, cut
-from quorate.core.usage_warnings import warn_once
 from quorate.hosts.model.former_names import former_kinds_of, kind_of
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.start_spec import encode_meta, meta_of
@@ -70,9 +69,9 @@ def filter_of(kind: object, host: object, status: object, meta: Any) -> AgentFil
         raise UsageError(f"host= takes a string, not {host!r:.60}")
     if not isinstance(status, str | None):
         raise UsageError(f"status= takes a string, not {status!r:.60}")
-    if status is not None and status not in STATUSES:  # earlier releases accept any string
-        text = f"no agent has the status {status!r:.60}: use one of {', '.join(STATUSES)}"
-        warn_once("unknown status of agents", text)
+    if status is not None and status not in STATUSES:
+        choices = ", ".join(STATUSES)
+        raise UsageError(f"no agent has the status {status!r:.60}: use one of {choices}")
     kinds = None if kind is None else _kinds(kind)
     return AgentFilter(kinds, host, status, meta_of(encode_meta(meta)))  # as it would be stored
 

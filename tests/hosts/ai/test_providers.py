@@ -82,9 +82,22 @@ class OwnRetry(Flaky):
         return "mine"
 
 
-@pytest.mark.parametrize("args", [{}, {"retry": "politely"}])
-async def test_a_program_keeps_its_own_use_of_the_name_retry(args):
-    async with one_on_b(OwnRetry, args=args) as (_, chat):
+async def test_a_chat_with_an_invalid_retry_does_not_start():
+    async with one_on_b(Flaky) as (cluster, _):
+        agents = cluster.hosts["a"].agents
+        with pytest.raises(quorate.StartFailed, match="retry is not a valid policy"):
+            await agents.start(Flaky, "other", args={"retry": "politely"})
+
+
+async def test_a_stored_chat_with_an_invalid_retry_gets_the_default(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.ai.chat.settings_of", lambda _: None)
+    async with one_on_b(Flaky, args={"retry": "politely"}) as (_, chat):
+        monkeypatch.undo()
+        assert (await chat.say("status 503 1")).output == "ok"
+
+
+async def test_a_subclass_keeps_its_own_method_retry():
+    async with one_on_b(OwnRetry) as (_, chat):
         assert (await chat.say("status 503 1")).output == "ok"
         assert await chat.retry() == "mine"
 

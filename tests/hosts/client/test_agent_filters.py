@@ -104,11 +104,10 @@ async def test_http_the_command_and_blocking_code_filter(capsys):
 
 
 @scenario
-async def test_a_misspelt_status_is_logged(caplog):
+async def test_a_misspelt_status_is_refused():
     async with hosts() as cluster:
         agents = cluster.hosts["a"].agents
         for status in listing.STATUSES:
             assert await agents.list(status=status) == []
-        assert "no agent has the status" not in caplog.text
-        assert await agents.list(status="faild") == []
-        assert "no agent has the status 'faild': use one of starting" in caplog.text
+        with pytest.raises(quorate.UsageError, match="the status 'faild': use one of starting"):
+            await agents.list(status="faild")
