@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -237,8 +237,8 @@ class DuplicatingBatcher(EnvelopeBatcher):
 class ReorderingBatcher(EnvelopeBatcher):
     """Sometimes delays an agent message so that later ones overtake it."""
 
-    def __init__(self, world: AgentContext, speaks: Callable[[str], int]) -> None:
-        super().__init__(world, speaks)
+    def __init__(self, world: AgentContext) -> None:
+        super().__init__(world)
         self._later = world.loop.call_later
         self._count = 0
 

@@ -170,7 +170,7 @@ class AgentComponents:
 
     def _add_messaging(self, context: AgentContext) -> None:
         """Build the components that send, receive and cancel calls."""
-        self.envelopes = EnvelopeBatcher(context, self.hosts.speaks)
+        self.envelopes = EnvelopeBatcher(context)
         self.calls = Calls(
             context,
             self,
@@ -185,7 +185,7 @@ class AgentComponents:
             on_cancel=lambda parts: self.deadlines.on_cancel(parts),
             on_read=lambda peer, id_, upto: self.streams.on_read(peer, id_, upto),
         )
-        self.streams = Streams(context, self.envelopes, self.hosts.speaks)
+        self.streams = Streams(context, self.envelopes)
         self.deadlines = CallDeadlines(context, self, self.streams, self.inbox.forwards)
         self.deadlocks = DeadlockDetector(context, self)
         self.anonymous = AnonymousAgents(self.classes, self.activations, self.calls)

@@ -202,7 +202,6 @@ def _letter(ok: object, reason: object, args: object) -> Letter:
         )
     if args is not None and not (ok and type(args) is dict):
         raise UsageError(f"args must be a dictionary, and needs ok=True; got {args!r:.60}")
-    # Hosts of earlier releases read only a bool.
     return {"ok": ok, "reason": reason, "args": args} if reason or args is not None else ok
 
 

@@ -10,9 +10,6 @@ values are embedded as bytes, so they are encoded and decoded only once.
     OPEN       [kind, target, origin, hops, epoch, upto]
     FLUSHED    [kind, token, hops, last]             AT        [kind, id, host]
     FORWARD    [kind, origin, hops, envelope]
-
-These are sent only to hosts with protocol version 2 (see `directory/hosts.py`):
-
     TERMS      [kind, id, timeout_ms, stops]         CANCEL    [kind, id, target, origin, hops, why]
     PIECE      [kind, id, number, body]              READ      [kind, id, number]
 """
@@ -27,7 +24,6 @@ from typing import Any, Final, NamedTuple, cast
 from quorate.core import codec, errors
 from quorate.core.errors import AgentError, Moved, QuorateError, UsageError
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
-from quorate.core.old_releases import with_upgrade_advice
 from quorate.core.overload_errors import (
     IS_TIMEOUT,
     TIMEOUT_REFUSALS,
@@ -71,20 +67,16 @@ RUN_SHIFT: Final = 32
 SENDER_IS_OVER: Final = -1
 """Replaces the epoch in RETURNED or MOVED if the sender's activation is known to have ended."""
 MAILBOX_IS_FULL: Final = -2
-"""Replaces the epoch in MOVED if the ask must wait on its sender's host. Earlier releases ignore
-it, and also send the ask again."""
+"""Replaces the epoch in MOVED if the ask must wait on its sender's host."""
 ABANDONED: Final = ", and nobody can resume it"
-"""Ends the reason in CANCEL to stop a stream despite its request ID. Earlier releases ignore it."""
+"""Ends the reason in CANCEL to stop a stream despite its request ID."""
 DISCONNECTED: Final = "its reader was disconnected"
 """The reason in CANCEL for a client that may resume its stream."""
 
-SINCE_2: Final = frozenset(("on_cancel", "request_id", "stream"))
-"""Options of ASK and TELL that hosts of the first release would ignore: see `AgentHosts.speaks`."""
-
 BODY_BYTES_MAX: Final = LARGE_VALUE_BYTES_MAX
 """The size limit of a message's arguments, and of a result."""
-ORDINARY_BODY_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The size limit of an item of a stream, and of a body for a host before protocol version 3."""
+ITEM_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The size limit of an item of a stream."""
 CHAIN_NAMES_MAX: Final = 64
 HOPS_MAX: Final = 8
 BATCH_ENVELOPES_MAX: Final = 512
@@ -164,21 +156,6 @@ def check(envelope: Any) -> Envelope:
     if chain and (len(chain) > CHAIN_NAMES_MAX or not all(type(name) is str for name in chain)):
         raise ValueError("an envelope with a malformed chain")
     return parts
-
-
-def needs(options: dict[str, Any] | None, body: bytes = b"") -> int:
-    """Return the protocol version that a message with these options and this body requires."""
-    if len(body) > ORDINARY_BODY_BYTES_MAX:
-        return 3
-    return 2 if options and not SINCE_2.isdisjoint(options) else 1
-
-
-def too_new(target: str, method: str, host: str) -> errors.NotCommitted:
-    """Return the error for a message that a host of an earlier release cannot handle."""
-    return errors.NotCommitted(
-        f"agent {target!r}, {method}: the agent's host {host!r} runs an earlier release that does "
-        "not support this kind of call: upgrade that host first; it was not sent"
-    )
 
 
 # --- values ---------------------------------------------------------------------------------------
@@ -309,7 +286,7 @@ def error_parts(error: BaseException, depth: int = 0) -> list[Any]:
         return ["AgentError", more["text"], AgentError.outcome, more]
     if isinstance(error, QuorateError):
         name = next(c.__name__ for c in type(error).__mro__ if c.__name__ in _KNOWN)
-        if name == "CompareFailed":  # hosts of the first release know only its base class
+        if name == "CompareFailed":  # `error_of` recognizes it by `present`
             name = "Refused"
         more = _more_of(error) | _details(error, depth)
         return [name, writable(text_of(error)[:TEXT_CHARS_MAX]), error.outcome, more]
@@ -348,7 +325,7 @@ def _more_of(error: QuorateError) -> dict[str, Any]:
         return {"run": error.run}
     if isinstance(error, errors.CompareFailed):
         return {"present": error.present}
-    if isinstance(error, MailboxTimeout):  # each release adds the classes that it can
+    if isinstance(error, MailboxTimeout):  # it travels under the name of its base class
         classes = [class_name(MailboxTimeout), class_name(errors.MailboxFull)]
         return {IS_TIMEOUT: True, "classes": classes}
     if isinstance(error, OverloadTimeout | BreakerTimeout):
@@ -361,8 +338,6 @@ def error_of(parts: list[Any], depth: int = 0) -> QuorateError:
     name, text, outcome, more = parts if len(parts) == 4 else [None] * 4
     if type(name) is not str or type(text) is not str:
         return errors.OutcomeUnknown("the other host reported an error that cannot be decoded")
-    if name in ("UsageError", "AgentError"):
-        text = with_upgrade_advice(text)
     details = cast("dict[str, Any]", more) if isinstance(more, dict) else {}
     classes = TIMEOUT_REFUSALS if IS_TIMEOUT in details else _KNOWN
     error = _own_error(classes.get(name), text, outcome, details)

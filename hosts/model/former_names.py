@@ -107,20 +107,17 @@ def renamed_methods(cls: type[Any]) -> dict[str, str]:
     return renamed
 
 
-def common_name(names: tuple[str, ...], hosts: Iterable[Collection[str] | None]) -> str:
+def common_name(names: tuple[str, ...], hosts: Iterable[Collection[str]]) -> str:
     """Choose the name of a renamed method that works on every host during a rolling upgrade.
 
     Args:
         names: The current name, then the former ones.
-        hosts: The method names that each host accepts. None stands for a host of a release that
-            does not publish them; it is assumed to have only former names.
+        hosts: The method names that each host accepts.
 
     Returns:
         The newest name that all hosts accept, or the current name if there is none.
     """
     usable = names
     for accepted in hosts:
-        usable = tuple(
-            name for name in usable if (name != names[0] if accepted is None else name in accepted)
-        )
+        usable = tuple(name for name in usable if name in accepted)
     return (usable or names)[0]

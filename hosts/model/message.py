@@ -25,7 +25,7 @@ PATIENT: Final = "patient"
 then has as long again to finish."""
 WAIT_S: Final = "wait_s"
 """The option of every background ask: for how many seconds its deadline may be extended while it
-waits for a busy agent. Earlier releases ignore it and refuse the ask, which is then sent again."""
+waits for a busy agent."""
 HELD: Final = "held"
 """The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
 because it arrives in a burst that its sender did not cause."""

@@ -1,8 +1,8 @@
 """Warns when a retried job or run repeats a call whose request ID an agent may have forgotten.
 
 The work marks its context, and its calls with a `request_id` carry that mark as an option. The
-agent warns only if it does not know the ID. A client warns by itself, because a host of an earlier
-release would refuse the option.
+agent warns only if it does not know the ID. A client warns by itself, because a host refuses the
+option from a client.
 """
 
 from __future__ import annotations

@@ -328,8 +328,8 @@ def rebuilt(
 
     Args:
         error: The quorate error that the exception traveled as.
-        details: The result of `details_of`. Earlier releases send no class names, and malformed
-            parts are ignored.
+        details: The result of `details_of`. An error that 0.1.0 stored can lack the class names.
+            Malformed parts are ignored.
         members: The rebuilt members, if the exception is a group.
     """
     attributes, class_names = decode_attributes(details.get("attributes")), details.get("classes")

@@ -19,7 +19,7 @@ from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.turn import RUNNING, Turn
 
 GUARANTEED: Final = "guaranteed"
-"""Marks a guaranteed tell, or a run's `exactly_once` ask. Earlier releases ignore this option."""
+"""Marks a guaranteed tell, or a run's `exactly_once` ask."""
 RESENT: Final = "resent"
 """An option that identifies a guaranteed tell whose earlier attempt may have crashed a host."""
 _COUNTS: Final = "_quorate_counts"
@@ -71,7 +71,7 @@ def label_error(turn: Turn, error: object) -> object:
 def was_attempt(error: BaseException) -> bool:
     """Return whether the error that the sender of a guaranteed tell received counts.
 
-    Without a label, the class decides: either no turn began, or the host runs an earlier release.
+    An error has no label if no turn began. Its class then decides.
     """
     labelled = vars(error).get(_COUNTS)
     if isinstance(labelled, bool):

@@ -797,7 +797,6 @@ class Agents(PublicApi):
 
         Raises:
             NotFound: The host is not a member.
-            UsageError: The host is up and runs a release before 0.2.0.
             Unavailable: The cluster did not answer in time.
         """
         await self._set(host, {"labels": None, "capacity": None}, change)

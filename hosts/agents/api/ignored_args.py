@@ -61,7 +61,7 @@ class IgnoredArgsCheck:
             self._checked.discard(key)  # another caller may still start it with other args
             return
         except QuorateError:
-            return  # an older release runs it
+            return  # the agent has failed, or has another class
         if unused:
             log.warning(
                 "agent %r already exists, so these args were not applied: %s; %s",

@@ -19,12 +19,10 @@ from quorate.core.errors import (
     QuorateError,
     Refused,
     Timeout,
-    Unsupported,
     UsageError,
 )
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
-from quorate.core.old_releases import OLD_RELEASE
 from quorate.core.pagination import PageBudget
 from quorate.core.retry import OutcomeTracker
 from quorate.core.tasks import resolve
@@ -46,7 +44,8 @@ GONE: Final = "agent.gone"
 STATE: Final = "agent.state"
 SETTINGS: Final = "agent.settings"
 IS_STORED: Final = True
-"""The last argument of `SETTINGS` and `DRAIN`, if the requester has stored the override."""
+"""The last argument of `SETTINGS` and `DRAIN` after an override was stored. Without it, a host
+of 0.4.0 stores the override itself."""
 GONE_TIMEOUT_S: Final = 5.0
 MAILBOX_SHOWN_MESSAGES: Final = 100
 ASK_SHARE_RATIO: Final = 0.9
@@ -212,26 +211,19 @@ class AgentRpc:
 
         None deletes an override. Raises `NotFound`, `UsageError`, `Unavailable`.
         """
-        given = {name: value for name, value in change.items() if value is not None}
-        _check_settings(given)
+        _check_settings({name: value for name, value in change.items() if value is not None})
         self._group.own_loop.check()
         until = self._now() + self._group.seconds(timeout)
         await self.catch_up(until)
         if host not in (members := self.context.members()):
             raise NotFound(f"host {host!r} is not a member; members are {', '.join(members)}")
-        is_old = self._is_up(host) and self._group.versions.release_of(host) == OLD_RELEASE
-        if is_old and None in change.values():
-            raise Unsupported(
-                f"host {host!r} runs an earlier release, which cannot return to its own labels and "
-                "capacity while it runs: upgrade or stop it first. Nothing was changed"
-            )
         await host_overrides.store(self._group, host, change, self._left_s(until))
         # A host that has just died keeps its row until its lease ends.
         while host in self.parts.hosts.rows and not self._is_up(host):
             if not await self.parts.hosts.changed.wait(until):
                 raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
-        if self._is_up(host):  # earlier releases take the values from the request
-            await self._ask(host, SETTINGS, [given, self._left_ms(until), IS_STORED], until)
+        if self._is_up(host):
+            await self._ask(host, SETTINGS, [{}, self._left_ms(until), IS_STORED], until)
         await self.catch_up(until)
 
     def _is_up(self, host: str) -> bool:
@@ -285,14 +277,11 @@ class AgentRpc:
         return max(1, int((until - self._now()) * 1000 * ASK_SHARE_RATIO))
 
     def _on_settings(self, peer: str, args: list[Any], reply: Reply) -> None:
-        change, until = cast("dict[str, Any]", args[0]), self._now() + int(args[1]) / 1000
-        _check_settings(change)
+        until = self._now() + int(args[1]) / 1000
 
         async def work() -> bool:
             if IS_STORED in args[2:]:
                 await self.catch_up(until)
-            else:  # the requester runs an earlier release, or changes nothing
-                await host_overrides.store(self._group, self._host_id, change, self._left_s(until))
             await self.parts.lease.tell(self._left_s(until))
             return True
 
@@ -317,13 +306,7 @@ class AgentRpc:
 
     def _on_drain(self, peer: str, args: list[Any], reply: Reply) -> None:
         until = self._now() + int(args[0]) / 1000
-
-        async def work() -> int:
-            if IS_STORED not in args[1:]:  # the requester runs an earlier release
-                await self.settings(self._host_id, {"draining": True}, self._left_s(until))
-            return await self.drainer.run(until)
-
-        self._answer(work(), reply)
+        self._answer(self.drainer.run(until), reply)
 
     def stop(self) -> None:
         self._tasks.cancel()

@@ -103,7 +103,7 @@ class _Route:
             try:
                 return await self._ask(name, method, args, kwargs)
             except (AgentNotFound, BreakerOpen, Overloaded, StartFailed) as error:
-                # An earlier release records nothing, so the error must also name the member.
+                # A failed run sets no `RAISED_IN`, so the error must also name the member.
                 if vars(error).get(RAISED_IN) == name or repr(name) not in str(error):
                     raise  # the method ran, and one of its own calls failed
         await members.names(fresh=True)

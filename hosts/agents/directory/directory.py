@@ -100,10 +100,6 @@ class Directory:
         """Return whether a host may run agents, as far as is known here."""
         return host in self._hosts.rows
 
-    def speaks(self, host: str) -> int:
-        """Return the agent protocol version of a host: see `hosts.SPEAKS`."""
-        return self._hosts.speaks(host)
-
     def why_unplaced(self, name: str) -> str:
         """Return what is known to keep every host from running this agent, or ""."""
         if self._group.stalled:
@@ -119,16 +115,13 @@ class Directory:
             )
         return reason
 
-    def accepted_methods(self, kinds: Iterable[str]) -> list[list[str] | None]:
-        """Return the method names that each other host accepts for these kinds.
-
-        None stands for a host that has the kind and does not publish its methods.
-        """
+    def accepted_methods(self, kinds: Iterable[str]) -> list[list[str]]:
+        """Return the method names that each other host accepts for these kinds."""
         return [
-            None if row.methods is None else row.methods.get(kind, "").split()
+            row.methods.get(kind, "").split()
             for kind in kinds
             for row in self._hosts.rows.values()
-            if kind in row.classes and row.id != self._group.host_id
+            if row.methods and kind in row.classes and row.id != self._group.host_id
         ]
 
     def class_error(self, name: str, kind: str) -> WrongType | None:

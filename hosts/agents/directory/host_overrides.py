@@ -1,6 +1,6 @@
 """Stores the drains, labels and capacities that were set through the API.
 
-Each is a plain key, `override/<host>/<setting>`, which earlier releases ignore. A host reads its
+Each is a plain key, `override/<host>/<setting>`. A host reads its
 keys before it publishes its row, so it never announces a setting that has been overridden.
 """
 

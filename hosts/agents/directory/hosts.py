@@ -12,7 +12,6 @@ from quorate.consistency.store.waits import Notifier
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
-from quorate.core.machine.commands import LARGE_VERSION, REQUESTS_VERSION
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.model.classes import CodeNeed
 from quorate.hosts.model.start_spec import spec_of
@@ -21,15 +20,14 @@ NAMESPACE: Final = "quorate"
 PREFIX: Final = "host/"
 HOSTS_MAX: Final = 1000
 SPEAKS: Final = 4
-"""The agent protocol version of this host. Version 1 is the first release. Version 2 adds request
-IDs, delivery levels, streams and cancellation. Version 3 adds arguments and results of over 4 MiB.
-Version 4 takes back an ask whose sender has moved, and sends it again under the new epoch.
-A message is never sent to a host whose version lacks what it needs.
-"""
+"""The version of the call envelopes. Hosts of 0.4.0 read it from the row before they send."""
 
 
 class HostRow(NamedTuple):
-    """A host that runs agents."""
+    """A host that runs agents.
+
+    The fields with defaults can be missing from a row that was stored before the cluster stopped.
+    """
 
     id: str
     lease: int
@@ -40,12 +38,11 @@ class HostRow(NamedTuple):
     classes: dict[str, int]
     """Kind -> version, for each class that it can run."""
     draining: bool
-    speaks: int = 1
-    """See `SPEAKS`. Hosts of the first release omit it."""
+    speaks: int = SPEAKS
     methods: dict[str, str] | None = None
-    """Kind -> the method names that it accepts, separated by spaces; None in older releases."""
+    """Kind -> the method names that it accepts, separated by spaces."""
     lineages: dict[str, list[str]] | None = None
-    """Kind -> `AgentClass.lineage`; None in older releases."""
+    """Kind -> `AgentClass.lineage`."""
 
     def offers(self, kind: str, need: CodeNeed) -> bool:
         """Return whether the host has the method and the version."""
@@ -115,8 +112,6 @@ class AgentHosts:
         self._alive: dict[int, str] = {}
         self._former: dict[str, HostRow] = {}
         """The last rows of the hosts that have lost their leases and are still connected."""
-        self._speaks: dict[str, int] = {}
-        """Outlives a host's row, so that a host without a lease is not taken for an old one."""
         self._checked_at: int = -1
         self.changes = 0
         """How often the rows have changed."""
@@ -140,7 +135,6 @@ class AgentHosts:
             self._remember(row)
         self._former = {host: row for host, row in self._former.items() if host not in rows}
         self._rows = rows
-        self._speaks.update((row.id, row.speaks) for row in rows.values())
         self._alive = {row.lease: row.id for row in rows.values()}
         self.changes += 1
         self.changed.notify()
@@ -186,13 +180,3 @@ class AgentHosts:
 
     def get(self, host: str) -> HostRow | None:
         return self._rows.get(host)
-
-    def speaks(self, host: str) -> int:
-        """Return the agent protocol version of a host: see `SPEAKS`."""
-        if host in self._speaks:
-            return self._speaks[host]
-        # A host without agents publishes no row, but its command version implies its release.
-        supported = self._group.versions.supported_by(host) or self._group.machine.command_version
-        if supported >= LARGE_VERSION:
-            return 3
-        return 2 if supported >= REQUESTS_VERSION else 1

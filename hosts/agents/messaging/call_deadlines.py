@@ -43,7 +43,6 @@ class CallDeadlines:
         self._envelopes = parts.envelopes
         self._keepalive = Keepalive(context, parts.envelopes)
         self._forwards = forwards
-        self._speaks = parts.hosts.speaks
         self._stoppable: dict[tuple[str, int], tuple[Activation, Message]] = {}
         """(the caller's host, the number of its ask) -> stoppable or background remote asks."""
         self.stopped = 0
@@ -100,7 +99,7 @@ class CallDeadlines:
         if message.origin is None:
             return
         host = message.origin.host
-        if (timeout_s is not None or changed) and self._speaks(host) > 1:
+        if timeout_s is not None or changed:
             timeout_ms = AS_ASKED
             if timeout_s is not None:
                 timeout_ms = max(1, int(timeout_s * 1000))

@@ -17,8 +17,7 @@ is therefore probed within milliseconds for a while, instead of a few times a se
         "agent": origin agent, "id": its number there, "path": [agent, ..., waiter for `at`],
         "asker": 1, "askers": [the greatest name so far whose ask waits in a mailbox]}
 
-Hosts of the first release follow paths of up to 32 agents. In their probes, the first `asker` names
-of `path` are all the agents that wait for one ask. They expect a "back" message about a cycle.
+Hosts of 0.4.0 require the constant `asker`, and the list around the name in `askers`.
 """
 
 from __future__ import annotations
@@ -170,7 +169,7 @@ class DeadlockDetector:
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a probe from another host. Raises `ProtocolError` if it is malformed."""
-        path, asker, askers = (message.get(name) for name in ("path", "asker", "askers"))
+        path, askers = message.get("path"), message.get("askers")
         strings = [message.get(name) for name in ("at", "host", "agent")]
         if (
             not isinstance(path, list)
@@ -180,9 +179,8 @@ class DeadlockDetector:
                 isinstance(name, str)
                 for name in (*cast("list[Any]", path), *cast("list[Any]", askers), *strings)
             )
-            or not isinstance(asker, int)
             or not isinstance(message.get("id"), int)
-            or not 0 < asker <= len(cast("list[Any]", path)) <= PATH_NAMES_MAX
+            or not 0 < len(cast("list[Any]", path)) <= PATH_NAMES_MAX
         ):
             raise ProtocolError(f"host {peer!r} sent a malformed probe")
         self._arriving.append(message)
@@ -192,20 +190,16 @@ class DeadlockDetector:
         """Handle a probe at an agent that the last agent on its path waits for."""
         at, path = str(probe["at"]), cast("list[str]", probe["path"])
         activation = self._live.get(at)
-        if activation is None or probe.get("back"):
+        if activation is None:
             return
         turns, queued = _working_for(activation, path[-1])
         askers = cast("list[str]", probe["askers"])
         is_shared = bool(queued) and all(map(activation.may_overtake, queued))
         if queued:
             name = NO_ASKER if is_shared else path[-1]
-            askers = [max(*askers, name)] if _is_ours(probe) else [*askers, path[-1]]
-        wait_for_it = int(probe["asker"])
-        if at in path[:wait_for_it]:
+            askers = [max(*askers, name)]
+        if at == path[0]:
             probe = {**probe, "askers": askers, "path": [*path, at]}
-            if not _is_ours(probe):
-                self._report(probe)
-                return
             self._be_alert(path)
             if is_shared or (queued and askers[0] == path[-1]):
                 self._break(activation, probe)
@@ -215,15 +209,8 @@ class DeadlockDetector:
             return
         self._passed[key] = self._now()
         if len(path) >= PATH_NAMES_MAX - 1:
-            path = [*path[:wait_for_it], *path[wait_for_it + 1 :]]
+            path = [path[0], *path[2:]]
         self._spread(turns, {**probe, "path": [*path, at], "askers": askers})
-
-    def _report(self, probe: dict[str, Any]) -> None:
-        """Report a cycle to the first-release host that holds the probed ask."""
-        askers = cast("list[str]", probe["askers"])
-        if max(askers) == askers[0]:
-            back = {**probe, "at": probe["agent"], "back": True}
-            self._send_to(str(probe["host"]), back, Lane.CALLS)
 
     def _break(self, activation: Activation, probe: dict[str, Any]) -> None:
         """Start or fail the chosen ask, after a probe returned from that ask's sender."""
@@ -256,11 +243,6 @@ class DeadlockDetector:
 
     def statistics(self) -> dict[str, object]:
         return {"circles_broken_total": self.found}
-
-
-def _is_ours(probe: dict[str, Any]) -> bool:
-    """Return whether the probe has the current format, and not that of the first release."""
-    return bool(probe["path"][0] == probe["agent"])
 
 
 def _waits(message: Message) -> bool:

@@ -92,10 +92,8 @@ def _nothing(*_: object) -> None:
 class EnvelopeBatcher:
     """The outgoing envelopes of one host."""
 
-    def __init__(self, context: AgentContext, speaks: Callable[[str], int]) -> None:
-        """`speaks(host)` returns the agent protocol version of a host."""
+    def __init__(self, context: AgentContext) -> None:
         self._context = context
-        self._speaks = speaks
         self._call_soon = context.loop.call_soon
         self._send = context.send
         self._host_id = context.host_id
@@ -122,9 +120,7 @@ class EnvelopeBatcher:
         self.far = {
             host
             for host in context.members()
-            if host != context.host_id
-            and (context.rtt_s(host) or 0.0) >= FAR_S
-            and self._speaks(host) >= 2
+            if host != context.host_id and (context.rtt_s(host) or 0.0) >= FAR_S
         }
 
     def expect_link(self, peer: str) -> None:

@@ -216,14 +216,6 @@ class GuaranteedSender:
             raise NoQuorum(
                 f"agent {holder.name!r}: an exactly-once message cannot be sent without a majority"
             )
-        record = self._directory.lookup(target)
-        if (
-            record is not None
-            and self._directory.runs(record)
-            and record.host != self._context.host_id
-            and self._directory.speaks(record.host) < 2
-        ):
-            raise wire.too_new(target, method, record.host)
         self._number += 1
         key = key_of(target, holder.life, holder.epoch, self._number)
         durable = DurableMessage(

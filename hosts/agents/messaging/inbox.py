@@ -25,7 +25,7 @@ from quorate.core.errors import (
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
-from quorate.hosts.agents.messaging.calls import Calls, replaced_error
+from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.envelope_batcher import unpacked
 from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
 from quorate.hosts.model import envelope as wire
@@ -288,12 +288,7 @@ class Inbox:
         It is returned, because its host knows whether the sender merely moved.
         """
         self._counts["fenced"] += 1
-        if envelope.kind == wire.ASK and self._directory.speaks(origin) < 4:
-            # A host of an earlier release would send the ask again as it is.
-            error = replaced_error(envelope.sender_name, envelope.sender_epoch)
-            self._envelopes.add(origin, [wire.ERROR, envelope.id, wire.error_parts(error)])
-        else:
-            self._return(origin, "", wire.SENDER_IS_OVER, envelope)
+        self._return(origin, "", wire.SENDER_IS_OVER, envelope)
 
     def _give_back(self, origin: str, envelope: MessageEnvelope, error: QuorateError) -> None:
         """Return an unhandled message for rerouting if the agent may be elsewhere, or fail it.
@@ -365,11 +360,6 @@ class Inbox:
         if ok:
             try:
                 body = wire.encode_within(value, "the method: the result")
-                if len(body) > wire.ORDINARY_BODY_BYTES_MAX and self._directory.speaks(host) < 3:
-                    raise LimitExceeded(
-                        f"the method: the result has {len(body)} bytes; the limit is "
-                        f"{wire.ORDINARY_BODY_BYTES_MAX} until host {host!r} is upgraded"
-                    )
                 self._envelopes.add(host, [wire.REPLY, id_, body, degraded])
                 return
             except QuorateError as error:
@@ -414,9 +404,6 @@ class Inbox:
         """Send a message on to the agent's new host, or return it if that is not possible."""
         if hops >= wire.HOPS_MAX:
             self._give_back(origin, envelope, Moved(f"agent {envelope.target!r} moved too often"))
-            return
-        if self._directory.speaks(host) < wire.needs(envelope.options, envelope.body):
-            self._give_back(origin, envelope, wire.too_new(envelope.target, envelope.method, host))
             return
         self._counts["forwarded"] += 1
         sent = [wire.FORWARD, origin, hops + 1, list(envelope)]

@@ -164,12 +164,6 @@ class MessageRouter:
         try:
             sender = message.sender or self._program
             parts = wire.of_message(message, sender, target, epoch, self._clock())
-            body = parts[wire.BODY_INDEX]
-            is_special = message.options or len(body) > wire.ORDINARY_BODY_BYTES_MAX
-            if is_special and self._directory.speaks(route.host) < wire.needs(
-                message.options, body
-            ):
-                raise wire.too_new(target, message.method, route.host)
             if self._envelopes.congested:
                 self._admit(route, message, parts)
         except QuorateError as error:

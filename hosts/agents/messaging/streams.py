@@ -271,7 +271,7 @@ class StreamWriter:
     async def put(self, piece: object, turn: Turn) -> None:
         """See `model.generators.StreamChannel`."""
         what = f"{turn.activation.name!r}, {turn.message.method}"
-        body = wire.encode_within(piece, f"{what}: the result", wire.ORDINARY_BODY_BYTES_MAX)
+        body = wire.encode_within(piece, f"{what}: the result", wire.ITEM_BYTES_MAX)
         self.count += 1
         self._rows.append(body)
         self._bytes += len(body) + PIECE_BYTES
@@ -427,11 +427,7 @@ Owner = tuple[str, int]
 class Streams:
     """The streams of one host."""
 
-    def __init__(
-        self, context: AgentContext, envelopes: EnvelopeBatcher, speaks: Callable[[str], int]
-    ) -> None:
-        """`speaks(host)` returns the agent protocol version of a host."""
-        self._speaks = speaks
+    def __init__(self, context: AgentContext, envelopes: EnvelopeBatcher) -> None:
         self._context = context
         self._clock = context.group.clock.monotonic
         self._envelopes = envelopes
@@ -552,9 +548,7 @@ class Streams:
                 del self._readers[key]
 
     async def carry(self, name: str, life: int, to: str, until: float) -> None:
-        """Send an agent's finished streams to its new host, if that host supports streams."""
-        if self._speaks(to) < 2:
-            return
+        """Send an agent's finished streams to its new host."""
         requests = self._context.group.requests
         for id_, (activation, pieces) in list(self.kept.get((name, life), {}).items()):
             if self._goes_on(activation, pieces) and pieces.end is not None:

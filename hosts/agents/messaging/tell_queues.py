@@ -24,7 +24,6 @@ from quorate.core.errors import (
     RunStarted,
     StorageFull,
     UnknownClass,
-    Unsupported,
 )
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands
@@ -44,7 +43,7 @@ SENT: Final = ("consistency", "priority", "timeout", "min_version")
 UNDELIVERED_FIRST_S: Final = 0.05
 UNDELIVERED_MAX_S: Final = 5.0
 ANSWER_MAX_S: Final = 600.0
-"""The longest wait for a host of an earlier release, which does not extend deadlines."""
+"""The limit up to which the timeout of a tell doubles while its attempts time out."""
 
 
 @dataclass(eq=False, slots=True)
@@ -61,8 +60,6 @@ class PendingTell:
     carried: tracing.Carried = None
     has_own_id: bool = False
     """Whether the program chose its request ID."""
-    is_marked: bool = True
-    """Whether it carries `GUARANTEED` and `RESENT`, which the earliest hosts refuse."""
     number: int = 0
     sent_at: float = 0.0
     """When it was queued, in monotonic seconds."""
@@ -143,8 +140,7 @@ class TellQueues:
 
     def _attempt(self, tell: PendingTell, options: dict[str, Any]) -> None:
         """Send a tell once, without the turn and the trace of the caller."""
-        if tell.is_marked:
-            options = {**options, GUARANTEED: tell.number}
+        options = {**options, GUARANTEED: tell.number}
         try:
             attempt = Context().run(self._send, tell, options).future
             assert attempt is not None
@@ -194,9 +190,6 @@ class TellQueues:
             is_missing = isinstance(error, AgentNotFound | UnknownClass)
             if was_ahead and _was_not_started(error):
                 wait_s = 0.0
-            elif type(error) is Unsupported and tell.is_marked:
-                tell.is_marked = False
-                options, wait_s = tell.options, 0.0
             elif was_attempt(error):
                 transport.error_log.succeeded(_subject(tell))
                 undelivered = 0
@@ -211,7 +204,7 @@ class TellQueues:
                 undelivered += 1
                 wait_s = backoff_s(undelivered, UNDELIVERED_FIRST_S, UNDELIVERED_MAX_S)
                 if isinstance(error, OutcomeUnknown):
-                    options = self._after_unknown_outcome(tell, options, waited_s)
+                    options = self._after_unknown_outcome(options, waited_s)
             if wait_s is None:
                 return error
             if isinstance(error, StorageFull):
@@ -220,13 +213,11 @@ class TellQueues:
             was_ahead = False
             self._attempt(tell, options)
 
-    def _after_unknown_outcome(
-        self, tell: PendingTell, options: dict[str, Any], waited_s: float
-    ) -> dict[str, Any]:
+    def _after_unknown_outcome(self, options: dict[str, Any], waited_s: float) -> dict[str, Any]:
         """Return the options for repeating an attempt that may have run, or crashed a host."""
-        if tell.is_marked and RESENT not in options:
+        if RESENT not in options:
             options = {**options, RESENT: self._transport.rng.random().hex()}
-        # If the deadline passed, the method may be slow and run on a host without keepalives.
+        # On a slow link, the deadline can pass before the first keepalive arrives.
         if 0.9 * self._transport.seconds(options.get("timeout")) <= waited_s < ANSWER_MAX_S:
             options = {**options, "timeout": min(ANSWER_MAX_S, 2 * waited_s)}
         return options
@@ -272,4 +263,4 @@ async def _was_handled(queue: _Queue) -> bool:
 
 def _was_not_started(error: QuorateError) -> bool:
     """Return whether a tell that was sent ahead was refused before its method began."""
-    return type(error) is Unsupported or not (was_attempt(error) or error.outcome == "unknown")
+    return not (was_attempt(error) or error.outcome == "unknown")

@@ -139,8 +139,8 @@ class CodeSearch:
                 is_offered |= answer[0]
                 if all(answer):
                     unsuitable.discard(host)
-            # The host is slow, or of an earlier release. Its row names methods, but no parameters.
-            elif isinstance(answer, Unavailable) or need.method not in activation.cls.methods:
+            # The host is slow. Its row names methods, but no parameters.
+            elif isinstance(answer, Unavailable):
                 row = self.parts.hosts.get(host)
                 is_offered |= row is not None and row.offers(kind, need)
         if not is_offered and need.method in activation.cls.methods and not need.version:

@@ -152,7 +152,7 @@ class MigrationSource:
                 await self.parts.directory.wait(name, min(until, self._now() + 0.2))
                 continue
             order = [name, to, strategy, int(left_s * 1000)]
-            if not interrupts and self.parts.hosts.speaks(record.host) > 1:
+            if not interrupts:
                 order.append(interrupts)
             answer: Any = await self._group.requests.ask(record.host, MOVE, order, left_s)
             if answer is not None:

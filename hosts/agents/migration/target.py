@@ -82,10 +82,6 @@ class MigrationTarget:
         if not self.parts.lease.valid():
             raise NotCommitted(f"host {self.context.host_id!r} cannot run agents now")
         await self._cover(bytes(token))
-        if epoch is True:  # earlier releases do not send the epoch
-            await self.context.group.read_point("linearizable", CALL_TIMEOUT_S)
-            record = self.context.group.machine.agent(name)
-            epoch = record.epoch if record else 0
         if epoch:
             value = (codec.decode_value(data), codec.decode_value(local))
             self.parts.activations.prepare(name, life, int(epoch), value)

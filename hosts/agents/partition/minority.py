@@ -48,9 +48,6 @@ class MinorityReport(NamedTuple):
     present_epoch: int
 
 
-ApartReport = MinorityReport  # its name in pickles of 0.1.0
-
-
 class _DetachedActivation:
     """An activation that continues without the Raft group."""
 

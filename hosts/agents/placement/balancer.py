@@ -158,7 +158,6 @@ class Balancer:
         asks = (self.group.requests.ask(host.id, IN_USE, [], EVERY_S) for host in hosts)
         reports: list[Any] = await asyncio.gather(*asks, return_exceptions=True)
         in_use = dict(zip((host.lease for host in hosts), reports, strict=True))
-        # A host may be unreachable, or of an earlier release.
         is_known = not any(isinstance(report, BaseException) for report in reports)
         if self.calm:
             await self._go(self.step(in_use if is_known else {}))

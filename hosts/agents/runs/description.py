@@ -77,7 +77,7 @@ async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Posit
             await asyncio.sleep(0)
 
     async def ask(host: str, ids: list[str]) -> None:
-        with suppress(QuorateError):  # it is unreachable, or runs an earlier release
+        with suppress(QuorateError):  # it is unreachable
             for at in range(0, len(ids), SLICE_RUNS):
                 batch = ids[at : at + SLICE_RUNS]
                 reported.update(await group.requests.ask(host, POSITIONS, batch, ASK_MAX_S))

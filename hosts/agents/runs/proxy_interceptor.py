@@ -135,7 +135,7 @@ def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Nam
 
 def mark_if_replayed(to: To) -> Named | None:
     """Return the options of a plain ask, with `REPLAYED` if a replay repeats it."""
-    # The host of a client may be of an earlier release, which refuses unknown options.
+    # A host refuses this option from a client.
     if is_replaying() and not _is_foreign(cast(Scope, current_scope()), to):
         return {**(to.options or {}), REPLAYED: 1}
     return to.options

@@ -128,7 +128,7 @@ async def _ask_host(group: Group, id_: str, timeout_s: float) -> tuple[str | Non
     run = find_run(group, id_)[1]
     agent = None if run.status in OVER else group.machine.agent(run.agent)
     if agent is not None and agent.host:
-        with suppress(QuorateError):  # it is unreachable, or runs an earlier release
+        with suppress(QuorateError):  # it is unreachable
             found = await group.requests.ask(agent.host, ACTIVE, [id_], min(timeout_s, ASK_MAX_S))
             return agent.host, None if found is None else Active(*found[: len(Active._fields)])
     return None, None

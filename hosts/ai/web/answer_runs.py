@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from pydantic_core import from_json, to_json
 
-from quorate.core.errors import LimitExceeded, NotFound, Refused, UsageError
+from quorate.core.errors import LimitExceeded, NotFound, Refused
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai import files
@@ -148,8 +148,7 @@ async def _keep_message(chat: Chat, run: str, message: Json, protocol: type[Prot
         log.warning("chat %r cannot keep the metadata of a message: it is too large", chat.name)
         id_ = message["id"][: MESSAGE_BYTES_MAX // 8]
         data = to_json({"id": id_ if id_.isprintable() else ""})
-    # A host of an earlier release lacks the method, and a full chat makes room only for an answer.
-    with suppress(UsageError, LimitExceeded):
+    with suppress(LimitExceeded):  # a full chat makes room only for an answer
         await chat.keep_page_message(run, data.decode())
 
 
@@ -199,8 +198,7 @@ def _attempt_of(run: Run[Any]) -> int:
 async def _find_question(chat: Chat, key: str, posted: ChatPost) -> tuple[str, bool, bool, bool]:
     """Return `Chat.find_question`, or an empty run ID if the request replaces no question."""
     if posted.action != "ask" and await pending(chat) is not None:
-        with suppress(UsageError):  # a host of an earlier release lacks the method
-            return await chat.find_question(key, files.shown(posted.content)) or NO_QUESTION
+        return await chat.find_question(key, files.shown(posted.content)) or NO_QUESTION
     return NO_QUESTION
 
 
@@ -224,10 +222,7 @@ async def _try_resume(
 async def _continue_if_tools_ran(chat: Chat, run: Run[Any], request_id: str | None) -> bool:
     """Continue an ended answer if it has called a tool, and return whether it has."""
     steps = [progress.step async for progress in run.watch()]
-    can_continue = False
-    with suppress(UsageError):  # a host of an earlier release lacks the method
-        can_continue = await chat.can_continue(run.id)
-    if not can_continue:
+    if not await chat.can_continue(run.id):
         if any("/call/" in step for step in steps):
             raise Refused("this answer can no longer be continued: send a new message")
         return False

@@ -163,11 +163,11 @@ class ChatApp:
             if len(body) > self._body_bytes_max:
                 raise LimitExceeded(f"the request body exceeds {self._body_bytes_max} bytes")
         try:
-            text = body.decode(json.detect_encoding(body), "surrogatepass")
+            text = body.decode("utf-8-sig")
             if not _has_too_many_values(text):
                 return {**json.loads(text)}
         except (ValueError, TypeError, RecursionError) as error:
-            raise UsageError(f"the request body must be a JSON object: {error}") from error
+            raise UsageError(f"the request body must be a JSON object in UTF-8: {error}") from error
         raise LimitExceeded(f"the request body exceeds {BODY_VALUES_MAX} JSON values")
 
     def _parse(self, body: Json) -> ChatPost:

@@ -10,13 +10,12 @@ from collections.abc import AsyncIterator
 from contextlib import nullcontext, suppress
 from typing import Any, Final
 
-from quorate.core.errors import AgentNotFound, QuorateError, UsageError
+from quorate.core.errors import AgentNotFound, QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import log
-from quorate.hosts.ai.question_ids import digest
 
 RESPONSE_S: Final = 5.0
 """The length of a response, after which `EventSource` reconnects. A web server waits for open
@@ -39,19 +38,12 @@ async def changes(chat: Chat, runs: Any, seen: str) -> AsyncIterator[str]:
             yield f"id: {seen}\ndata: {seen}\n\n"
 
 
-async def _version(chat: Chat) -> str:
-    try:
-        return await chat.read_page_version()
-    except UsageError:  # a host of an earlier release lacks the method
-        return digest(await chat.pending(), await chat.history(newest=True, limit=1))
-
-
 async def _next_version(chat: Chat, group: Group | None, seen: str) -> str:
     prefix = f"{chat.name}*"
     while True:
         with group.subscriptions.under("kv", prefix, OPEN_RUNS) if group else nullcontext() as runs:
             try:
-                version = await _version(chat)
+                version = await chat.read_page_version()
             except AgentNotFound:
                 version = "none"
             except QuorateError as error:  # the next response retries

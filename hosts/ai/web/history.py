@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from pydantic_ai.messages import BinaryContent, ModelMessage, ModelRequest, UserPromptPart
 
-from quorate.core.errors import AgentNotFound, Unavailable, UsageError
+from quorate.core.errors import AgentNotFound, Unavailable
 from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.ai import files
 from quorate.hosts.ai.answer_view import derived_view, stored_view
@@ -78,9 +78,7 @@ async def read(chat: Chat) -> list[PageExchange]:
             exchanges += _exchanges(files.attached(messages_of(entry), parts))
         await asyncio.sleep(0)
     for position, (run, start) in enumerate(line):
-        content, message = None, None
-        with suppress(UsageError):  # a host of an earlier release lacks the method
-            content, message = await chat.read_page_question(run)
+        content, message = await chat.read_page_question(run)
         prompt = UserPromptPart(start if content is None else files.prompt_of(content))
         question = ModelRequest([prompt], metadata={MESSAGE: message})
         exchanges.append(PageExchange(run, question, [], is_queued=position > 0))

@@ -9,7 +9,6 @@ import quorate
 from quorate import Retry
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.hosts.agents.activation import failed_turns
-from quorate.hosts.agents.messaging.guaranteed_tells import Keepalive
 from quorate.hosts.agents.reminders import failure_counts
 from tests.combined.attempts.support import pause
 
@@ -213,11 +212,14 @@ def test_a_message_for_a_missing_method_waits_for_a_deploy(kind):
     assert outcome(kind, raises(KeyError), 40, method="added_later") == (0, 1)
 
 
-def test_without_keepalives_a_slow_method_is_repeated_but_ends(monkeypatch):
-    """Hosts of earlier releases send none."""
-    monkeypatch.setattr(Keepalive, "watch", lambda *_: None)
-    count, dead = outcome("at_least_once", lambda: pause(15))
-    assert 1 < count <= 4 and not dead
+async def test_a_tell_whose_timeout_is_below_the_round_trip_is_repeated_but_ends():
+    async with started("", lambda: pause(0)) as host:
+        weather = behaviour["cluster"].world.network.weather
+        weather.delay_min_s, weather.delay_max_s = 0.03, 0.031
+        host.agents.get("worker").options(delivery="at_least_once", timeout=0.02).tell.work("x")
+        await pause(30)
+        count, dead = len(calls), host.agents.dead_letters()
+        assert 1 < count <= 4 and not dead
 
 
 def test_without_labels_the_sender_cannot_count_unavailable_errors(monkeypatch):

@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 
 from quorate import options
-from quorate.core.errors import Cancelled, NotCommitted, OutcomeUnknown, Timeout, UsageError
-from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.core.errors import Cancelled, OutcomeUnknown, Timeout, UsageError
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Worker
 
@@ -166,17 +165,6 @@ async def test_a_call_is_stopped_where_its_agent_moved_to(harness: AgentCluster)
     assert pending.cancel()
     with pytest.raises(Cancelled, match="rolled back"):
         await pending
-
-
-async def test_a_host_that_would_ignore_it_gets_no_such_call(
-    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    worker, there = await start(harness, "b")
-    monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
-    with pytest.raises(NotCommitted, match="upgrade"):
-        await worker.options(on_cancel="stop").note("never")
-    assert await worker.note("plain") == 1
-    assert there.lines == ["plain"]
 
 
 def test_invalid_cancellation_options_are_refused() -> None:

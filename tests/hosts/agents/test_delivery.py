@@ -8,10 +8,9 @@ from typing import Any
 import pytest
 
 from quorate import Retry
-from quorate.core.errors import AgentError, NotCommitted, UsageError
+from quorate.core.errors import AgentError, UsageError
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.hosts.agents.directory.hosts import AgentHosts
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Clerk
 
@@ -134,18 +133,10 @@ async def test_a_guaranteed_tell_to_a_missing_agent_is_dead_lettered_after_30_s(
     assert [letter.method for letter in agents.dead_letters(name)] == ["take"]
 
 
-async def test_an_impossible_delivery_guarantee_is_refused(
-    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
+async def test_an_at_most_once_dead_letter_cannot_be_retried(
+    harness: AgentCluster,
 ) -> None:
-    one, two = await start(harness, "a"), await start(harness, "b")
     with pytest.raises(UsageError, match="was sent at most once"):
         harness.hosts[0].agents.get("nobody:1").tell.take("hello")
         await until(lambda: harness.hosts[0].agents.dead_letters("nobody:1"))
         await harness.hosts[0].agents.dead_letters("nobody:1")[0].retry()
-
-    def speaks(_: AgentHosts, host: str) -> int:
-        return 1 if host == "b" else 2
-
-    monkeypatch.setattr(AgentHosts, "speaks", speaks)
-    with pytest.raises(NotCommitted, match="'b' runs an earlier release"):
-        await one.pass_on("exactly_once", two.name, "hello")

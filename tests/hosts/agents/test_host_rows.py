@@ -3,7 +3,7 @@
 from quorate.core import codec
 from quorate.hosts.agents.directory.hosts import HostRow, read_row, row_value
 
-ROW = HostRow("a", 7, 1, {"zone": "x"}, {"cpu": 2.0}, {"shop": 1}, draining=False, speaks=2)
+ROW = HostRow("a", 7, 1, {"zone": "x"}, {"cpu": 2.0}, {"shop": 1}, draining=False)
 
 
 def row_fields(**changes):
@@ -15,8 +15,12 @@ def test_a_row_comes_back_as_it_was():
     assert read_row(row_value(ROW)) == ROW
 
 
-def test_a_host_of_the_first_release_does_not_say_what_it_understands():
-    assert read_row(codec.encode_value(row_fields(speaks=...))) == ROW._replace(speaks=1)
+def test_a_row_announces_the_envelopes_that_0_4_0_tests_for():
+    assert row_fields()["speaks"] == 4
+
+
+def test_a_stored_row_of_the_first_release_is_readable():
+    assert read_row(codec.encode_value(row_fields(speaks=..., methods=..., lineages=...))) == ROW
 
 
 def test_a_newer_host_may_say_more():

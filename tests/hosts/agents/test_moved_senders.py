@@ -1,12 +1,11 @@
-"""An ask that is on its way while its sender moves is answered, at any command version."""
+"""An ask that is on its way while its sender moves is answered."""
 
 import asyncio
 
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.messaging.inbox import Inbox
 
 ASKS = []
@@ -33,8 +32,8 @@ def slow_asks(monkeypatch):
     monkeypatch.setattr(Inbox, "_take", take_later)
 
 
-async def ask_is_answered(version):
-    async with VirtualCluster.local(3, command_version_max=version) as cluster:
+async def test_the_ask_of_a_sender_that_moves_is_answered():
+    async with VirtualCluster.local(3) as cluster:
         for host in cluster.hosts.values():
             host.agents.register(Party)
             await host.agents.ready()
@@ -43,14 +42,3 @@ async def ask_is_answered(version):
         await (await agents.start(Party, "sender", hints={"host": "b"})).send()
         await agents.move("sender", "a")
         assert await ASKS.pop() == "taken"
-
-
-@pytest.mark.parametrize("version", [10, 11])
-def test_the_ask_of_a_sender_that_moves_is_answered(version):
-    run(ask_is_answered(version))
-
-
-def test_a_host_of_an_earlier_release_gets_the_error_that_it_knows(monkeypatch):
-    monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 3)
-    with pytest.raises(quorate.Fenced, match="replaced activation"):
-        run(ask_is_answered(10))

@@ -8,8 +8,7 @@ import pytest
 
 from quorate import Host, Retry
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.errors import AgentError, NotCommitted, OutcomeUnknown, UsageError
-from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.core.errors import AgentError, OutcomeUnknown, UsageError
 from quorate.hosts.agents.state import deduplication
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Keeper, Scribe, Shop
@@ -86,20 +85,6 @@ async def test_a_call_whose_answer_was_lost_is_repeated_and_handled_once(
         await asked
     assert raised.value.request_id == "mine"
     assert await shop.options(request_id=raised.value.request_id).sell() == 6
-
-
-async def test_no_message_with_an_id_goes_to_a_host_that_would_ignore_it(
-    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    shop = await start(harness, Shop, "b")
-
-    def speaks(_: AgentHosts, host: str) -> int:
-        return 1 if host == "b" else 2
-
-    monkeypatch.setattr(AgentHosts, "speaks", speaks)
-    with pytest.raises(NotCommitted, match="'b' runs an earlier release"):
-        await shop.options(request_id="r").sell()
-    assert await shop.sell() == 1
 
 
 @pytest.mark.runner(run=run_scenario)

@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorate.core.errors import AgentError, Cancelled, Compacted, NotCommitted, Timeout, UsageError
-from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.core.errors import AgentError, Cancelled, Compacted, Timeout, UsageError
 from quorate.hosts.agents.messaging.cancellation import STOPPED_S
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
@@ -352,13 +351,3 @@ async def test_pieces_and_one_answer_are_not_mixed_up(harness: AgentCluster, at:
     writer.tell.count(3)  # nobody reads: it runs to its end
     await until(lambda: there.pieces == 3)
     assert await writer.written() == 3
-
-
-async def test_a_host_that_knows_no_streams_is_not_asked_for_one(
-    harness: AgentCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    writer, there = await start(harness, "b")
-    monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 1)
-    with pytest.raises(NotCommitted, match="upgrade"):
-        await drain(writer.count(3))
-    assert there.pieces == 0

@@ -341,19 +341,27 @@ async def test_a_request_is_admitted_before_it_is_validated_and_its_work_is_boun
                 tracemalloc.stop()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 async def test_only_values_outside_strings_count_against_the_limit(kind, encoding, monkeypatch):
     monkeypatch.setattr(app, "BODY_VALUES_MAX", 100)
 
     async with served(kind) as (_, _, browser):
         page, headers = browser(), {"content-type": "application/json"}
-        # In UTF-16, the bytes of U+222C are a comma and a quote.
         for text in ('1,"[a]",{b},\\"' * 200, "," * 200 + "\\", "\u222c"):
             for status, count in ((200, 1), (413, 100)):
                 body = page.body(page.message(text)) | {text: [text, *[0] * count, ""]}
                 data = json.dumps(body, indent=1, ensure_ascii=False).encode(encoding)
                 response = await page.http.post("/", content=data, headers=headers)
                 assert response.status_code == status
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "latin-1"])
+async def test_a_body_that_is_not_utf_8_is_refused(kind, encoding):
+    async with served(kind) as (_, _, browser):
+        page, headers = browser(), {"content-type": "application/json"}
+        data = json.dumps(page.body(page.message("é")), ensure_ascii=False).encode(encoding)
+        response = await page.http.post("/", content=data, headers=headers)
+        assert response.status_code == 400 and "UTF-8" in response.text
 
 
 @pytest.mark.filterwarnings("ignore:AG-UI content")

@@ -3,7 +3,6 @@
 import pytest
 
 import quorate
-from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.messaging import local_methods
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
@@ -178,17 +177,7 @@ async def call_across_versions(new):
 
 
 @pytest.mark.parametrize("new", [Basket, SameKind])
-@pytest.mark.parametrize("older_release", [False, True])
-def test_old_and_new_hosts_call_each_other(new, older_release, monkeypatch):
-    real = HostLease._row
-
-    def without_methods(self):
-        row = real(self)
-        is_old = "put" not in row.methods.get("shop:Cart", "")
-        return row._replace(methods=None) if is_old else row
-
-    if older_release:
-        monkeypatch.setattr(HostLease, "_row", without_methods)
+def test_old_and_new_hosts_call_each_other(new):
     run_scenario(call_across_versions(new))
 
 

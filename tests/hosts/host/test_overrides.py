@@ -3,8 +3,6 @@
 import pytest
 
 import quorate
-from quorate.core.old_releases import OLD_RELEASE
-from quorate.hosts.agents.api import peer_requests
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.host_lease import HostLease
 from tests.hosts.agents.runs.hosts import pause
@@ -89,20 +87,6 @@ async def test_a_member_that_is_added_again_has_no_overrides(cluster, /, remover
     assert row_of(host, "b")["draining"]
 
 
-async def test_a_host_stores_what_an_earlier_release_asks_of_it(cluster, /):
-    host = cluster.hosts["a"]
-    await serve(*cluster.hosts.values())
-    await host.runtime.group.requests.ask(
-        "b", peer_requests.SETTINGS, [{"labels": {"zone": "eu"}}, 900], 1
-    )
-    await host.runtime.group.requests.ask("b", peer_requests.DRAIN, [900], 1)
-    await pause(1)
-    assert host_overrides.read(host.runtime.group, "b") == {
-        "draining": True,
-        "labels": {"zone": "eu"},
-    }
-
-
 async def test_a_host_follows_an_override_that_nobody_announces(cluster, /):
     host = cluster.hosts["a"]
     await serve(*cluster.hosts.values())
@@ -119,31 +103,6 @@ async def test_a_setting_that_could_not_be_published_is_not_stored(cluster, /):
     with pytest.raises(quorate.UsageError, match="nan"):
         await host.agents.set_capacity({"gpu": float("nan")})
     assert host_overrides.read(host.runtime.group, "a") == {}
-
-
-async def test_a_running_host_of_an_earlier_release_cannot_be_reset(cluster, /, monkeypatch):
-    host = cluster.hosts["a"]
-    await serve(*cluster.hosts.values())
-    monkeypatch.setattr(host.runtime.group.versions, "release_of", lambda peer: OLD_RELEASE)
-    await host.agents.set_labels({"zone": "eu"}, "b")
-    await host.agents.undrain("b")
-    with pytest.raises(quorate.UsageError, match="earlier release"):
-        await host.agents.reset_host("b")
-    assert host_overrides.read(host.runtime.group, "b") == {"labels": {"zone": "eu"}}
-    await cluster.stop_host("b")
-    await pause(3)
-    await host.agents.reset_host("b")
-    assert host_overrides.read(host.runtime.group, "b") == {}
-
-
-@pytest.mark.parametrize(
-    ("method", "args"),
-    [(peer_requests.SETTINGS, [{"draining": True}, -1]), (peer_requests.DRAIN, [-1])],
-)
-async def test_a_request_whose_deadline_has_passed_is_not_a_usage_error(cluster, /, method, args):
-    await serve(*cluster.hosts.values())
-    with pytest.raises(quorate.Unavailable):
-        await cluster.hosts["a"].runtime.group.requests.ask("b", method, args, 1)
 
 
 async def test_health_warns_while_every_host_is_drained(cluster, /):

@@ -223,7 +223,6 @@ async def test_a_stalled_host_names_its_disk_and_takes_work_again_after_recovery
     async with busy_cluster() as (cluster, leader, follower):
         disk_of(cluster, follower).hung = True
         await wait(15)
-        assert leader.runtime.agents.parts.hosts.speaks(follower.id) > 1
         assert "disk" in not_ready_reason(follower.status())
         assert not can_serve(follower)
         with pytest.raises(quorate.Timeout, match="its disk is much slower"):

@@ -6,11 +6,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.wire.limits import Lane
-from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging import envelope_batcher
 from quorate.hosts.agents.runs import journal, retention
 from quorate.hosts.agents.state import buffer
@@ -187,20 +185,6 @@ async def test_the_limits_of_a_turn(monkeypatch):
         with pytest.raises(quorate.LimitExceeded, match="the limit is"):
             await agent.keep({"a": blob(1)})
         assert await uploads_left(cluster, 0) == {0}
-
-
-async def test_a_large_call_is_not_sent_to_a_host_of_an_earlier_release(monkeypatch):
-    async with one_on_b(Files) as (_, agent):
-        data = bytes(envelope.ORDINARY_BODY_BYTES_MAX + 1)
-        assert await agent.echo(data) == data
-        await agent.keep({"a": bytes(2000)})
-        monkeypatch.setattr(AgentHosts, "speaks", lambda self, host: 2)
-        monkeypatch.setattr(CommandVersions, "may_use", lambda self, version: False)
-        monkeypatch.setattr(envelope, "ORDINARY_BODY_BYTES_MAX", 1000)
-        with pytest.raises(quorate.NotCommitted, match="earlier release"):
-            await agent.echo(bytes(2000))
-        with pytest.raises(quorate.LimitExceeded, match="until host 'a' is upgraded"):
-            await agent.read("a")
 
 
 class Log(quorate.Agent):
