@@ -191,7 +191,7 @@ class Shortener(AbstractCapability[Any]):
         """
         sent = list(request.messages)
         is_replay = durable_backend.is_recorded("model")
-        if not (is_refused or is_replay):  # earlier releases have repeated other requests too
+        if not (is_refused or is_replay):  # a stored run may have repeated other requests too
             # Some servers report a file that they cannot read as their own failure.
             ended = (one for _, group in by_question(sent) if _ended_early(group) for one in group)
             if all(files.described(part) is part for message in ended for part in message.parts):

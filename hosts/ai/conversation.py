@@ -2,7 +2,7 @@
 
 There are three kinds of event. An exchange is a question with its answer, as Pydantic AI messages.
 A note hides a number of the first entries from the model. A cut removes the last messages. A change
-of settings is stored as a cut that removes nothing, so that earlier releases skip it.
+of settings is stored as a cut that removes nothing.
 
 Invariant: the model never gets a tool call without its result, whatever is cut or hidden.
 """

@@ -23,7 +23,7 @@ RETRIED: Final = "quorate.retried"
 MESSAGE: Final = "quorate.message"
 """Keys in the metadata of a question's message, which every release stores and exports."""
 PRIVATE: Final = "__pydantic_ai__"
-"""The key of the metadata that Pydantic AI's adapters, and so earlier releases, send to no page."""
+"""The key of the metadata that Pydantic AI's adapters send to no page."""
 VIEW: Final = "quorate.view"
 
 

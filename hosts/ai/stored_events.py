@@ -1,7 +1,7 @@
 """Converts the parts of Pydantic AI's messages to the stored form of an answer's events.
 
 What only a page needs is in an event's field "page". An event that only a page needs is stored as
-an empty text delta, because a reader of an earlier release would miscount an unknown kind.
+an empty text delta, which other readers count but do not show.
 """
 
 from __future__ import annotations

@@ -6,13 +6,11 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NotCommitted, UsageError
-from quorate.core.machine.commands import DICT_ORDER_VERSION
 from quorate.core.machine.large_values import is_reference, size_of
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.core.value_checks import check_text
 
 if TYPE_CHECKING:
-    from quorate.core.group.group import Group
     from quorate.core.machine.machine import Machine
 
 ID_BYTES_MAX: Final = 160
@@ -52,13 +50,6 @@ def encoded(value: object, what: str, bytes_max: int = LARGE_VALUE_BYTES_MAX) ->
     except UsageError as error:
         raise UsageError(f"{what} cannot be stored: {error}") from error
     return check_size(data, what, bytes_max)
-
-
-def replayable(group: Group, data: bytes) -> bytes:
-    """Return an encoded value for a run's body, in a form that every member reads alike."""
-    if codec.find_unset(data) and not group.may_use(DICT_ORDER_VERSION):
-        return codec.without_details(data)
-    return data
 
 
 def loaded(machine: Machine, data: bytes) -> bytes:

@@ -10,7 +10,6 @@ from typing import Any, ClassVar, Final
 
 from quorate import Agent, Host, QuorateError
 from quorate.chaos.virtual.order.checker import QUEUED, STORED, UNSTORED, OrderChecker, Sent
-from quorate.core.machine.commands import FOLLOWS_VERSION
 from quorate.core.tasks import retrieve_error
 from quorate.hosts.model.turn import current_turn
 
@@ -41,8 +40,6 @@ class Senders:
             state = machine.live_host.runtime.group.machine
             if turn is not None and (record := state.agent(sender)):
                 message.is_stale |= record.epoch > turn.activation.epoch
-            if kind in QUEUED and state.command_version < FOLLOWS_VERSION:
-                message.delays.add(QUEUED)  # until the upgrade, they are sent one at a time
         self.checker.on_sent(message)
         return message
 

@@ -13,7 +13,6 @@ from quorate.chaos.virtual.dormant_agents import Cart
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.routine.bursts import BURSTS, SERVICES_S, send_burst
 from quorate.chaos.virtual.world import World
-from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 
 SHOP = "routine.Shop"
 AGENTS = 12
@@ -167,8 +166,6 @@ class Application:
             self._ledger.unfinished |= dict.fromkeys([] if kind == "writes" else names)
             await send_burst(host, f"shop-{number}", kind, names)
             return
-        if kind == "parent" and not host.runtime.group.versions.may_use(LINKS_VERSION):
-            kind = "run"  # until the upgrade, each replay of a body repeats its calls
         parts = ("agent", "group") if kind == "message" else RUN_PARTS.get(kind, ())
         self._ledger.unfinished |= dict.fromkeys([f"{name}/{part}" for part in parts] or [name])
         match kind:

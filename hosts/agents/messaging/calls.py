@@ -35,7 +35,6 @@ from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.messaging.local_methods import LocalMethods
-from quorate.hosts.agents.messaging.options import min_version_in
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, split_type_info
 from quorate.hosts.agents.messaging.routing import MessageRouter
@@ -256,8 +255,6 @@ class Calls:
         if options is not None and KNOWN in options:
             options, known = split_type_info(options, args, kwargs)
         options = (along(options) if in_use() else options) or None
-        if options:
-            min_version_in(options, self._group)
         message = make(self, target, kind, method, options)
         message.take_arguments(args, kwargs)
         message.known = known

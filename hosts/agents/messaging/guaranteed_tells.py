@@ -29,14 +29,12 @@ from quorate.core.errors import (
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
-from quorate.core.machine.commands import FOLLOWS_VERSION
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.activation.outbox import FENCED
 from quorate.hosts.agents.activation.priority_mailbox import NORMAL, rank_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
-from quorate.hosts.agents.messaging.options import min_version_in
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, split_type_info
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
@@ -49,7 +47,13 @@ from quorate.hosts.model.durable_message import (
     list_as_dead,
     waits,
 )
-from quorate.hosts.model.message import BEHIND, MESSAGE_BYTES, WAITING_BYTES_MAX, Sender
+from quorate.hosts.model.message import (
+    BEHIND,
+    MESSAGE_BYTES,
+    MIN_VERSION,
+    WAITING_BYTES_MAX,
+    Sender,
+)
 from quorate.hosts.model.names import home_of
 from quorate.hosts.model.repeated_attempts import warn_if_repeated
 from quorate.hosts.model.turn import COMMITTED, Turn, current_turn
@@ -170,7 +174,7 @@ class GuaranteedSender:
             options, known = split_type_info(options, args, kwargs)
             starts, kind = known.starts, known.kind
         retry: Retry = options.get("retry") or RETRY
-        min_version = min_version_in(options, self._group)
+        min_version = options.get(MIN_VERSION, 0)
         body = wire.encode_call(args, kwargs, method)
         if options["delivery"] == "exactly_once" and _commits(turn) and home_of(target) is None:
             assert turn is not None
@@ -265,18 +269,13 @@ class GuaranteedSender:
         assert message.sender is not None
         pair = message.sender.name, message.target
         if not message.is_queued_tell:
-            self._send_ahead(*pair, rank_of(message))
+            self._queues.send_ahead(*pair, rank_of(message))
         stored = self.stored.get(pair)
         if stored is not None and rank_of(message) == NORMAL:
             if self._is_pending(stored[0]):
                 message.options = {**(message.options or {}), BEHIND: list(stored)}
             else:
                 del self.stored[pair]
-
-    def _send_ahead(self, sender: str, target: str, rank: int) -> None:
-        # A host of an earlier release would not keep the order of the tells.
-        if self._group.machine.command_version >= FOLLOWS_VERSION:
-            self._queues.send_ahead(sender, target, rank)
 
     def _is_pending(self, key: str) -> bool:
         row = self._group.machine.kv_get(key, AGENT_MESSAGES)
@@ -285,7 +284,7 @@ class GuaranteedSender:
     async def wait_for_arrival(self, sender: str, targets: Collection[str]) -> None:
         """Wait until an agent's earlier messages to these agents are in their mailboxes."""
         for target in targets:
-            self._send_ahead(sender, target, NORMAL)
+            self._queues.send_ahead(sender, target, NORMAL)
         router = self._router
         if unconfirmed := [
             name for name in targets if name in router.routes or name in router.holds

@@ -7,16 +7,12 @@ those in `KEPT_HERE` are sent with the message.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from quorate.core.errors import NotCommitted, UsageError
-from quorate.core.machine.commands import CLASS_REQUIREMENT_VERSION
+from quorate.core.errors import UsageError
 from quorate.core.retry import retry_of
 from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.old_retries import OLD_RETRY, old_retry
-
-if TYPE_CHECKING:
-    from quorate.core.group.group import Group
 
 REQUEST_ID_BYTES_MAX: Final = 256
 DELIVERIES: Final = ("at_most_once", "at_least_once", "exactly_once")
@@ -51,16 +47,6 @@ def _version(value: Any) -> int:
     if type(value) is not int or value < 1:
         raise UsageError(f"min_version= must be a positive integer, not {value!r:.60}")
     return value
-
-
-def min_version_in(options: Mapping[str, Any], group: Group) -> int:
-    """Return a call's `min_version`, or 0. Raises `NotCommitted` if a member would ignore it."""
-    version = options.get(MIN_VERSION, 0)
-    if version and (remedy := group.versions.why_not(CLASS_REQUIREMENT_VERSION)):
-        raise NotCommitted(
-            f"min_version= needs a release that supports it on every member: {remedy}"
-        )
-    return version
 
 
 def _request_id(value: Any) -> str:

@@ -30,8 +30,6 @@ AT_ONCE_MOVES: Final = 32
 MOVE_TIMEOUT_S: Final = 10.0
 AGAIN_S: Final = 0.1
 PAGE_AGENTS: Final = 256
-BACKLOG_VERSION: Final = 11
-"""From this command version, every leader places the agents that are awaited first."""
 DORMANT_S: Final = 1.0
 """How long a host that leaves goes on to move agents that are not in memory."""
 
@@ -92,7 +90,7 @@ class Drain:
     async def run(self, until: float, *, is_leaving: bool = False) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""
         dormant_s = math.inf
-        if is_leaving and self._group.may_use(BACKLOG_VERSION):
+        if is_leaving:
             dormant_s = 0 if self.leaves_dormant else DORMANT_S
         self.stranded.clear()
         await self.parts.lease.tell(max(0.1, until - self._now()))

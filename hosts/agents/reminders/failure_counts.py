@@ -30,10 +30,10 @@ def read(group: Group, key: str) -> tuple[int, int]:
 async def write(group: Group, key: str, failures: int, resume_ms: int) -> None:
     """Store the count. A lost write only allows the next host one more attempt."""
     with group.error_log.attempt("the recording of failed attempts"):
-        if (now_ms := await group.ttl_start_ms(None)) is not None:  # None during a rolling upgrade
-            ttl = min(max(0, resume_ms - now_ms) + KEPT_MS, KEY_TTL_MS_MAX), now_ms
-            command = commands.put(key, codec.dumps([failures, resume_ms]), ttl, FAILURES)
-            await group.propose(command, COMMAND_BYTES, None)
+        now_ms = await group.read_time_ms(None)
+        ttl = min(max(0, resume_ms - now_ms) + KEPT_MS, KEY_TTL_MS_MAX), now_ms
+        command = commands.put(key, codec.dumps([failures, resume_ms]), ttl, FAILURES)
+        await group.propose(command, COMMAND_BYTES, None)
 
 
 async def delete(group: Group, key: str) -> None:

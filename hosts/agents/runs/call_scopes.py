@@ -94,7 +94,7 @@ def current_scope() -> StepScope | BodyScope | None:
     if step is None:
         return None
     children, job, voice, its_turn = step
-    if voice.over or turn is not its_turn or not children.is_supported:
+    if voice.over or turn is not its_turn:
         return None  # a task that has outlived the attempt, or that belongs to another turn
     job.scope = job.scope or StepScope(children, job)
     return job.scope
@@ -386,8 +386,7 @@ class BodyScope:
         if LINK + name in self._rows or self._body.is_recorded(name):
             return True
         # An earlier release made this call without a row, and a step in its place would not fit.
-        is_passed = self._run.predates_links and bool(self._body.history.not_reached())
-        if is_passed or (self.children is not None and not self.children.is_supported):
+        if self._run.predates_links and self._body.history.not_reached():
             self._take(label, name)  # later calls keep their names
             return False
         return True

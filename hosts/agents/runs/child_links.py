@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import KvRecord
 
-LINKS_VERSION: Final = 9
-"""From this command version on, every host keeps links and wakes the parent of an ended run."""
 DESCRIBED_CHILD_RUNS_MAX: Final = 100
 
 

@@ -19,7 +19,6 @@ from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.tasks import retrieve_error, shield, start_task
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
-from quorate.hosts.agents.messaging.options import min_version_in
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.retention import is_being_deleted
@@ -41,7 +40,6 @@ from quorate.hosts.agents.runs.rows import (
 from quorate.hosts.agents.runs.step_gate import waiting_for
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
@@ -114,11 +112,6 @@ class Children:
         """`BodyScope.moved_to`, which grows as the body makes its calls."""
         self.paths: dict[str, list[int] | None] = {}
         """`Link.path` of the calls that the body has made, by name."""
-
-    @property
-    def is_supported(self) -> bool:
-        """Whether all hosts of the cluster know links."""
-        return self._group.versions.may_use(child_links.LINKS_VERSION)
 
     def is_own(self, calls: Calls) -> bool:
         """Return whether a proxy belongs to this host. Any other may lead to another cluster."""
@@ -294,7 +287,7 @@ class Children:
                 *(link.agent, call.method, *decode_call(call.body)),
                 *(link.child, link.delay_s, CALL_S, call.key, call.key_limit_runs),
                 parent=([parent, self.activation.name], same, put),
-                min_version=min_version_in({MIN_VERSION: call.min_version}, self._group),
+                min_version=call.min_version,
             )
         elif child.status in ("failed", "cancelled") and _is_retried(link):
             put = child_links.link_write(parent, name, link._replace(cancelled_ms=0))

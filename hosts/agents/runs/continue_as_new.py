@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.machine import commands
-from quorate.hosts.agents.runs.child_links import LINKS_VERSION, open_children
+from quorate.hosts.agents.runs.child_links import open_children
 from quorate.hosts.agents.runs.output import speaker_prefix
 from quorate.hosts.agents.runs.retention import journal_row_deletion
 from quorate.hosts.agents.runs.rows import (
@@ -62,7 +62,7 @@ async def start_next_generation(machine: Machine, journal: Journal) -> None:
                 changed_ms=journal.now_ms(),
                 continued_revision=decision.create_revision,
                 suspended="",
-                predates_links=machine.command_version < LINKS_VERSION,
+                predates_links=False,
             )
             data = stamped(run.encode())
             same = commands.compare(id_, "version", "=", record.version, ns=RUNS)

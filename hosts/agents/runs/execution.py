@@ -47,7 +47,7 @@ from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.old_retries import old_retry
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.failures import as_agent_error
-from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, replayable
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -168,8 +168,7 @@ class RunExecution:
     async def _succeed(self, outcome: Outcome) -> None:
         journal = self.journal
         if outcome.arguments is not None:
-            arguments = replayable(self._context.group, outcome.arguments)
-            await journal.keep_step(CONTINUE, journal.plain_row(arguments))
+            await journal.keep_step(CONTINUE, journal.plain_row(outcome.arguments))
             await self._continue()
         elif outcome.answer is not None and len(outcome.answer) > VALUE_BYTES_MAX:
             await journal.keep_large(outcome.answer, partial(self._large_answer_writes, outcome))

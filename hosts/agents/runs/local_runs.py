@@ -25,7 +25,6 @@ from quorate.core.usage_warnings import warn_once
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.runs import concurrency_keys
-from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.description import POSITIONS
 from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
@@ -59,7 +58,6 @@ from quorate.hosts.user_code.value_validation import (
     RUN_ARGUMENTS,
     VALUE_BYTES_MAX,
     check_id,
-    replayable,
 )
 
 if TYPE_CHECKING:
@@ -73,8 +71,6 @@ if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
-START_ROWS_VERSION: Final = 10
-"""From this command version on, a start may write `~begun` and a row of arguments."""
 INLINE_ARGUMENTS_BYTES_MAX: Final = 1024
 IN_MEMORY_S: Final = 30.0
 """A run that only waits is unloaded after this long."""
@@ -167,33 +163,22 @@ class LocalRuns(Deliveries):
             turn = current_turn.get()
             min_version = int(((turn and turn.message.options) or {}).get(MIN_VERSION, 0))
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
-        body = arguments = replayable(group, encode_call(args, kwargs, method))
+        body = arguments = encode_call(args, kwargs, method)
         if is_large := len(body) > VALUE_BYTES_MAX:
             began = group.clock.monotonic()
             body = await group.large.upload(body, timeout)
             timeout = timeout and max(0.0, began + timeout - group.clock.monotonic())
         now_ms = self.now_ms()
-        is_old = group.machine.command_version < LINKS_VERSION
-        run = RunRow(
-            name,
-            method,
-            body,
-            now_ms,
-            now_ms,
-            carried=capture(),
-            predates_links=is_old,
-            min_version=min_version,
-        )
+        run = RunRow(name, method, body, now_ms, now_ms, carried=capture(), min_version=min_version)
         new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
         at_ms, writes = self.due_ms(delay_s), list[commands.Command]()
         if parent is not None:
             run, new, writes = run._replace(parent=parent[0]), new + parent[1], [parent[2]]
-        if group.machine.command_version >= START_ROWS_VERSION:
-            # With `min_version`, the agent's present host may not be the one that begins the run.
-            writes += [] if key or delay_s or min_version else self._announce_code(id_, run)
-            if len(body) > INLINE_ARGUMENTS_BYTES_MAX:
-                writes.append(commands.put(f"{id_}*", body, ns=RUN_ARGUMENTS))
-                run = run._replace(body=ARGUMENTS_MARK + f"{id_}*".encode())
+        # With `min_version`, the agent's present host may not be the one that begins the run.
+        writes += [] if key or delay_s or min_version else self._announce_code(id_, run)
+        if len(body) > INLINE_ARGUMENTS_BYTES_MAX:
+            writes.append(commands.put(f"{id_}*", body, ns=RUN_ARGUMENTS))
+            run = run._replace(body=ARGUMENTS_MARK + f"{id_}*".encode())
         if key:
             concurrency_keys.check_not_exclusive(self.method_of(name, method), "key=")
             run = run._replace(

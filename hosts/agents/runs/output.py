@@ -203,8 +203,7 @@ class RunOutput:
         """Try once to replace rows by one. A fenced commit would leave a tombstone for each."""
         if not 0 < sum(map(_size_bytes, pieces)) <= MERGED_BYTES_MAX:
             return
-        may_compress = self._machine.command_version >= commands.COMPRESSED_ITEMS_VERSION
-        data = stamped(self._row(step, compressed(pieces) if may_compress else pieces))
+        data = stamped(self._row(step, compressed(pieces)))
         saved_bytes = sum(len(row.key) + len(row.value) for row in records) - len(data)
         if saved_bytes >= SAVED_BYTES_MIN:
             # A merge by another host that reaches beyond these rows changes the first or the last.

@@ -1,7 +1,6 @@
 """Passes a note, such as a reply's finish reason, along with the result of a run or a step.
 
-Rows store the note beside the result, so untyped callers and earlier releases get the same value
-as without it.
+Rows store the note beside the result, so untyped callers get the same value as without it.
 """
 
 from collections.abc import Callable

@@ -63,10 +63,8 @@ RETENTION_MIN_S: Final = 60.0
 RETENTION_MAX_S: Final = 100 * 365 * 86_400.0
 SETTINGS: Final = "quorate.runs.settings"
 RETENTION_KEY: Final = "retention"
-RETENTION_VERSION: Final = 8
-"""From this command version on, every possible leader reads the stored retention."""
 INDEX_AGAIN_S: Final = 86_400.0
-"""Hosts of earlier releases do not index the runs that they end, so a slow pass does."""
+"""The interval of a slow pass that indexes the ended runs that 0.1.0 stored without an index."""
 INDEX_PAGES_MAX: Final = 50
 """The pages of that pass in one round."""
 DELETES_AT_ONCE: Final = 100

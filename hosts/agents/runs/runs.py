@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 
 from quorate.core import codec
 from quorate.core.background_calls import until_answered
-from quorate.core.errors import NotCommitted, RunStarted, UsageError
+from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
@@ -21,7 +21,6 @@ from quorate.core.pagination import DEFAULT_LIMIT, LocalPages, Page, Pages, page
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
-from quorate.hosts.agents.messaging.options import min_version_in
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, split_type_info
 from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.call_scopes import current_scope
@@ -38,8 +37,9 @@ from quorate.hosts.agents.runs.schedules import (
 from quorate.hosts.agents.runs.sliced_pages import DeferredPages, read_at_once
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.user_code.value_validation import check_id, check_size, replayable
+from quorate.hosts.user_code.value_validation import check_id, check_size
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.directory.directory import Directory
@@ -180,8 +180,7 @@ class Runs(PublicApi):
         Raises:
             UsageError: `call` is not a call of a durable method, or an argument is invalid.
             Refused: The ID belongs to a different run.
-            Unavailable: The cluster did not answer in time, or `key` was given while a member runs
-                a release without keys.
+            Unavailable: The cluster did not answer in time.
         """
         taken, group = _taken(call, "runs.start()", misplaced), self._group
         delay_s = check_seconds("delay=", delay) or 0.0
@@ -195,7 +194,7 @@ class Runs(PublicApi):
                 return self.known(child, {KNOWN: taken.known})
 
         async def attempt(left_s: float) -> None:
-            left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s))
+            left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s or key))
             left_s = await self._prepare_key(left_s) if key else left_s
             await self._here.begin(
                 *taken[:4],
@@ -204,7 +203,7 @@ class Runs(PublicApi):
                 left_s,
                 key,
                 limit,
-                min_version=min_version_in(taken.options, group),
+                min_version=taken.options.get(MIN_VERSION, 0),
             )
 
         start = partial(group.once.again, attempt, timeout=timeout, request_id=id_, retry=retry)
@@ -226,12 +225,7 @@ class Runs(PublicApi):
         """Learn of all earlier starts, which the run must follow. Returns the seconds left."""
         now = self._group.clock.monotonic
         until = now() + left_s
-        if await self._group.read_time_ms(left_s) is None:  # no release has one without the other
-            raise NotCommitted(
-                "key= needs a release that supports it on every member: start or upgrade the "
-                "other members. The run was not started"
-            )
-        await self._group.read_point("linearizable", max(0.0, until - now()))
+        await self._group.read_point("linearizable", left_s)
         return max(0.0, until - now())
 
     async def schedule(
@@ -266,7 +260,7 @@ class Runs(PublicApi):
         """
         taken = _taken(call, "runs.schedule()", misplaced, starts=False)
         check_schedule_name(name)
-        body = replayable(self._group, encode_call(taken.args, taken.kwargs, taken.method))
+        body = encode_call(taken.args, taken.kwargs, taken.method)
         check_size(body, f"the call of schedule {name!r}", BODY_BYTES_MAX)
         row = ScheduleRow(
             taken.agent,
@@ -275,7 +269,7 @@ class Runs(PublicApi):
             every,
             tz,
             bool(overlap),
-            min_version=min_version_in(taken.options, self._group),
+            min_version=taken.options.get(MIN_VERSION, 0),
         )
         if not overlap:
             check_not_exclusive(self._here.method_of(taken.agent, taken.method), "overlap=False")
@@ -311,8 +305,7 @@ class Runs(PublicApi):
         Raises:
             NotFound: There is no such schedule.
             UsageError: The name is invalid.
-            Unavailable: The cluster did not answer in time, or a member runs a release without
-                pauses.
+            Unavailable: The cluster did not answer in time.
         """
         await self._set_paused(check_schedule_name(name), change, is_paused=True)
 
@@ -398,14 +391,9 @@ class Runs(PublicApi):
 
         Raises:
             UsageError: `seconds` is out of range.
-            Unavailable: The cluster did not answer in time, or a member runs a release with a
-                fixed retention.
+            Unavailable: The cluster did not answer in time.
         """
         group, value = self._group, codec.dumps(check_retention(seconds))
-        if remedy := group.versions.why_not(retention.RETENTION_VERSION):
-            raise NotCommitted(
-                f"the retention of runs needs a release that supports it on every member: {remedy}"
-            )
         put = commands.put(retention.RETENTION_KEY, value, ns=retention.SETTINGS)
         options = change.get("timeout"), change.get("request_id"), change.get("retry")
         _, _, answer = await group.once.propose(retention.SETTINGS, put, len(value), *options)

@@ -17,12 +17,11 @@ from itertools import chain, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, NotFound, Refused, Timeout, UsageError
+from quorate.core.errors import NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs import concurrency_keys
 from quorate.hosts.agents.runs import schedule_times as times
-from quorate.hosts.agents.runs.child_links import LINKS_VERSION
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
 from quorate.hosts.model.leader_task import LeaderTask
@@ -45,7 +44,6 @@ REVIEW_ROWS: Final = 50
 AGAIN_MS: Final = 5000
 CALL_S: Final = 5.0
 KEY_PREFIX: Final = "schedule:"
-KEYS_AND_PAUSES_VERSION: Final = 9
 
 
 class _ScheduleFields(NamedTuple):
@@ -101,7 +99,7 @@ def with_schedule_key(group: Group, run: RunRow) -> RunRow:
     Raises:
         Refused: The key would not make the run wait for an open one.
     """
-    if not run.schedule or not group.versions.may_use(KEYS_AND_PAUSES_VERSION):
+    if not run.schedule:
         return run
     record = group.machine.kv_get(run.schedule, SCHEDULES)
     if record is None or (row := read_schedule(record)).overlap:
@@ -169,13 +167,7 @@ class Schedules(LeaderTask):
         """Pause or resume a schedule. Raises `NotFound`, `Unavailable`."""
         group = self._group
         until = group.clock.monotonic() + left_s
-        await group.read_time_ms(left_s)  # a new cluster has no command version before its time
-        await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))
-        if is_paused and not group.versions.may_use(KEYS_AND_PAUSES_VERSION):
-            why = group.versions.why_not(KEYS_AND_PAUSES_VERSION) or "wait for the upgrade to end"
-            raise NotCommitted(
-                f"pausing a schedule needs a release that supports it on every member: {why}"
-            )
+        await group.read_point("linearizable", left_s)
 
         def change(old: ScheduleRow | None) -> ScheduleRow:
             if old is None:
@@ -294,10 +286,10 @@ class Schedules(LeaderTask):
                 row.body,
                 now.cluster_ms,
                 now.cluster_ms,
+                schedule=name,
                 min_version=row.min_version,
             )
-            is_old = machine.command_version < LINKS_VERSION
-            run = with_schedule_key(self._group, run._replace(predates_links=is_old, schedule=name))
+            run = with_schedule_key(self._group, run)
             following = following._replace(last=id_)
         return await self._replace(name, record, following, run, CALL_S)
 

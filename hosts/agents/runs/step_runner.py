@@ -17,7 +17,6 @@ from quorate.core import tracing
 from quorate.core.background_calls import begin_background, end_background
 from quorate.core.errors import Cancelled, Fenced, QuorateError, StorageFull, Timeout, Unavailable
 from quorate.core.group.space_quota import SMALL_BYTES
-from quorate.core.machine.commands import LARGE_VERSION
 from quorate.core.retry_policy import after_failure, retry_after_s
 from quorate.core.tasks import resolve, shield
 from quorate.core.typed import Reader
@@ -54,7 +53,7 @@ from quorate.hosts.user_code.call_user_code import (
 )
 from quorate.hosts.user_code.event_loop_affinity import needs_loop
 from quorate.hosts.user_code.failures import as_agent_error, trace_of
-from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded, replayable
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -390,7 +389,7 @@ class StepRunner:
                 await voice.finish()
             what = f"step {name!r}"
             check_result(job.reader, value, what)
-            data = replayable(self._activation.host.context.group, encoded(value, what))
+            data = encoded(value, what)
             job.note = note_of(value)
             if len(data) > VALUE_BYTES_MAX:
                 self._journal.admit_large(name, len(data))
@@ -491,12 +490,10 @@ class StepRunner:
 
     async def _upload(self, value: bytes) -> bytes:
         """Upload the result of a turn. If the cluster is unavailable, the turn is repeated."""
-        group = self._context.group
         try:
-            return await group.large.upload(value)
+            return await self._context.group.large.upload(value)
         except Unavailable as error:
-            if group.versions.may_use(LARGE_VERSION):  # otherwise each repeat would fail too
-                out_of_reach[error] = self._activation.name
+            out_of_reach[error] = self._activation.name
             raise
 
     async def _wait_for_ownership(self) -> None:

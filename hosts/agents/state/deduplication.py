@@ -40,8 +40,6 @@ REQUESTS_MAX: Final = 100_000
 REQUESTS_BYTES_MAX: Final = 64 << 20
 """The limits on one agent's stored results. Beyond them, new requests with an ID are rejected."""
 ANSWER_BYTES_MAX: Final = 1 << 20
-CHECKSUM_VERSION: Final = 11
-"""Hosts below this command version cannot read a row with a checksum."""
 PAGE_ROWS: Final = 64
 PAUSE_S: Final = 0.01
 CALL_S: Final = 5.0
@@ -174,7 +172,7 @@ class StoredResults:
         group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
         end_ms = group.time.now_ms() + int(kept_s * 1000)
         buffer = cast(_StateHolder, turn.activation).state.begin(turn)
-        more = [arguments] if arguments and group.may_use(CHECKSUM_VERSION) else []
+        more = [arguments] if arguments else []
         buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer, *more]))
         buffer.result_bytes = len(answer)
         heapq.heappush(self._kept, (end_ms, key))

@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
-from quorate.core.machine.commands import REDO_FLOORS_VERSION
 from quorate.hosts.agents.state.apply import LocalPart, as_redo
 from quorate.hosts.agents.state.markers import (
     REDO_BYTES_MAX,
@@ -49,11 +48,9 @@ async def plan_redo(
         Overloaded: The records were still full at the deadline.
     """
     plane, keys = progress.plane, progress.keys
-    entry = as_redo(local, plane.host_id, keys.prefix)
-    if plane.group.machine.command_version >= REDO_FLOORS_VERSION:
-        floor = progress.keyspace.floor
-        floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
-        entry = entry._replace(floors=floors)
+    floor = progress.keyspace.floor
+    floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
+    entry = as_redo(local, plane.host_id, keys.prefix)._replace(floors=floors)
     if len(encode_redo([entry])) > REDO_BYTES_MAX:
         raise LimitExceeded(
             f"agent {keys.agent!r}: a turn with strong writes can write at most "
@@ -93,8 +90,7 @@ def _plan(progress: Progress, entry: Redo) -> RedoPlan | None:
 
 
 def _may_close(progress: Progress) -> bool:
-    """Return whether waiting is futile, and every member can read further records."""
+    """Return whether waiting is futile, because no other owner is reachable."""
     plane = progress.plane
     owners = progress.keyspace.homes(progress.keys.turns)
-    is_reachable = any(host != plane.host_id and plane.context.is_up(host) for host in owners)
-    return not is_reachable and plane.group.time.has_begun
+    return not any(host != plane.host_id and plane.context.is_up(host) for host in owners)

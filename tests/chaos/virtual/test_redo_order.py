@@ -43,5 +43,8 @@ def state_after_a_failover():
 @pytest.mark.parametrize("has_bug", [False, True])
 def test_a_replayed_turn_keeps_its_place_among_strong_writes(has_bug, monkeypatch):
     if has_bug:
-        monkeypatch.setattr(redo, "REDO_FLOORS_VERSION", 1000)
+        encode = redo.encode_redo
+        monkeypatch.setattr(
+            redo, "encode_redo", lambda rows: encode([row._replace(floors=()) for row in rows])
+        )
     assert state_after_a_failover() == ["plain", "plain", None if has_bug else LATER]

@@ -384,15 +384,6 @@ async def test_a_task_can_send_while_its_turn_waits_for_a_link(monkeypatch):
         assert sorted(handled) == ["late", "log at_most_once", "log exactly_once"]
 
 
-async def test_a_cluster_with_old_hosts_gets_one_tell_at_a_time():
-    async with started(3, command_version_max=10) as (_, log, _):
-        for item in range(3):
-            send(log, "at_least_once", item)
-        assert await log.items() == [0]
-        await sleep(1)
-        assert handled == [0, 1, 2]
-
-
 async def nothing(*_, **__):
     return None
 

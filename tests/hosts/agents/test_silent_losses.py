@@ -9,7 +9,6 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_for_hours
 from quorate.hosts.agents.runs.rows import RunRow
-from quorate.hosts.agents.state import deduplication
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.model import failed_agents
 from tests.async_tests import run_test
@@ -329,7 +328,11 @@ async def test_leaving_a_stream_at_its_last_item_warns(usage_log, method, last, 
             test_the_hour_of_a_job_begins_with_its_first_attempt,
             {"delay_s": 4000, "attempt_s": 0, "wait_s": 4000, "warnings": 1},
         ),
-        ((deduplication, "CHECKSUM_VERSION", 99), test_an_id_with_other_arguments_warns, {}),
+        (
+            ("quorate.hosts.agents.activation.turn_runner.checksum", lambda *_, **__: 0),
+            test_an_id_with_other_arguments_warns,
+            {},
+        ),
         (
             (TurnBuffer, "has_writes", False),
             test_an_error_after_a_stop_warns_of_lost_writes,

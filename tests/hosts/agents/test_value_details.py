@@ -10,7 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import txn
-from quorate.core.machine import commands, compares
+from quorate.core.machine import compares
 from tests.core.typed.test_details import Address, Change, Query, assert_ordinary, details
 from tests.hosts.agents.runs.hosts import pause
 
@@ -167,20 +167,6 @@ def test_a_replay_after_a_restart_has_the_details():
     run(main())
 
 
-def test_a_journal_has_no_unset_fields_while_an_old_host_may_replay_it():
-    async def main() -> None:
-        Editor.notes = asyncio.Queue()
-        async with VirtualCluster.local(1, command_version_max=10) as cluster:
-            host = cluster.hosts["a"]
-            host.agents.register(Editor)
-            started = await host.runs.start(host.agents.get(Editor, "e").workflow(CHANGE))
-            await started.send("change", CHANGE)
-            for change in await started:
-                assert change.model_fields_set == set(Change.model_fields)
-
-    run(main())
-
-
 def test_equal_concurrent_objects_are_not_siblings():
     async def main() -> None:
         async with VirtualCluster.local(2) as cluster:
@@ -199,7 +185,7 @@ def test_equal_concurrent_objects_are_not_siblings():
     run(main())
 
 
-def check_comparisons(keeps_order: bool) -> None:
+def test_equal_objects_match_in_comparisons():
     orders = [Query({key: ord(key) for key in keys}) for keys in ("cab", "bca", "abc")]
 
     async def main() -> None:
@@ -215,7 +201,7 @@ def check_comparisons(keeps_order: bool) -> None:
                     )
                     assert (await kv.txn(txn.If(txn.value("k") == expected))).succeeded
                     assert not (await kv.txn(txn.If(txn.value("k") != expected))).succeeded
-                order = list(stored.order_by if keeps_order else "abc")
+                order = list(stored.order_by)
                 assert list((await kv.get("k", type=Query)).order_by) == order
             with pytest.raises(quorate.CompareFailed):
                 await kv.cas("k", 1, expected=Query({"c": 0, "a": 0, "b": 0}))
@@ -223,18 +209,7 @@ def check_comparisons(keeps_order: bool) -> None:
     run(main())
 
 
-def test_equal_objects_match_in_comparisons():
-    check_comparisons(keeps_order=True)
-
-
-def test_they_match_in_a_group_that_has_not_switched(monkeypatch):
-    for module in "commands", "kv", "txn":
-        later = commands.COMMAND_VERSION + 1
-        monkeypatch.setattr(f"quorate.core.machine.{module}.DICT_ORDER_VERSION", later)
-    check_comparisons(keeps_order=False)
-
-
 def test_injected_bug_a_comparison_of_bytes(monkeypatch):
     monkeypatch.setattr(compares, "differ_only_in_order", lambda *_: False)
     with pytest.raises(quorate.CompareFailed):
-        check_comparisons(keeps_order=True)
+        test_equal_objects_match_in_comparisons()

@@ -11,7 +11,6 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate import ai
-from quorate.core.machine import commands
 from quorate.hosts.admin import metric_names
 from quorate.hosts.agents.runs import output
 from quorate.hosts.agents.runs.rows import PIECES, RUNS, STEPS
@@ -232,9 +231,3 @@ async def test_a_finished_run_is_below_five_times_its_answer(gap_s, kills):
 async def test_injected_bug_rows_are_not_merged(monkeypatch):
     monkeypatch.setattr(output, "SAVED_BYTES_MIN", 1 << 30)
     assert await stored_bytes(0.02) > 20 * len(PROSE)
-
-
-async def test_rows_are_not_compressed_while_a_host_cannot_read_that(monkeypatch):
-    monkeypatch.setattr(commands, "COMPRESSED_ITEMS_VERSION", 1000)
-    monkeypatch.delattr(output, "compressed")
-    assert await stored_bytes(0.02) < 20 * len(PROSE)

@@ -9,7 +9,6 @@ from functools import wraps
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.tasks import retrieve_error
 from quorate.hosts.agents.activation.mailbox import Mailbox
 from quorate.hosts.agents.migration.code_search import CodeSearch
@@ -17,7 +16,7 @@ from quorate.hosts.agents.placement.balancer import Balancer
 from quorate.hosts.model.classes import AgentClass
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.client import cluster_support
-from tests.hosts.deploy_check.clusters import deploy, register, running
+from tests.hosts.deploy_check.clusters import deploy, running
 from tests.scenarios import FAST, run_real, run_scenario
 
 
@@ -464,15 +463,6 @@ async def test_a_version_that_the_host_has_costs_no_move():
         for wrong in (0, True, "2", 1.5):
             with pytest.raises(quorate.UsageError, match="positive integer"):
                 proxy(a.agents, wrong)
-
-
-async def test_the_version_needs_upgraded_hosts():
-    async with VirtualCluster.local(3, **FAST, command_version_max=10) as cluster:
-        a = cluster.hosts["a"]
-        await register(a, [New, Shop])
-        for work in ("an ask", "a started run", "a schedule", "a guaranteed tell"):
-            with pytest.raises(quorate.NotCommitted, match="min_version= needs a release"):
-                await VERSIONS[f"version of {work}"](a)
 
 
 def post(url, body):

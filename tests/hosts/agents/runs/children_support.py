@@ -7,6 +7,8 @@ from dataclasses import dataclass
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_virtual
+from quorate.hosts.agents.runs.call_scopes import BodyScope
+from quorate.hosts.agents.runs.rows import RunRow
 from tests.hosts.agents.runs.hosts import pause
 
 EVENTS = []
@@ -101,6 +103,13 @@ async def family(body):
             yield cluster, host, run
         finally:
             FAILING.clear()
+
+
+def store_runs_without_links(monkeypatch):
+    """Write the rows that runs had before command version 9."""
+    encode = RunRow.encode
+    monkeypatch.setattr(RunRow, "encode", lambda row: encode(row._replace(predates_links=True)))
+    monkeypatch.setattr(BodyScope, "records", lambda *_: False)
 
 
 async def ended(run):

@@ -9,7 +9,6 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.messaging.local_methods import LocalMethods
-from quorate.hosts.agents.runs import child_links
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
     FAILING,
@@ -28,6 +27,7 @@ from tests.hosts.agents.runs.children_support import (
     run_scenario,
     started,
     started_in_step,
+    store_runs_without_links,
     undo,
 )
 from tests.hosts.agents.runs.hosts import pause
@@ -397,8 +397,7 @@ async def test_a_run_from_before_links_continues_and_its_later_calls_are_childre
         await quorate.sleep(15)
         return first, second
 
-    monkeypatch.setattr(child_links, "LINKS_VERSION", 99)
-    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.LINKS_VERSION", 99)
+    store_runs_without_links(monkeypatch)
     async with family(body) as (_, host, run):
         await pause(5)
         monkeypatch.undo()

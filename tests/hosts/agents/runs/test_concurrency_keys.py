@@ -237,7 +237,7 @@ async def test_a_stale_admission_changes_nothing():
             )
 
 
-async def test_invalid_keys_and_limits_are_refused(monkeypatch):
+async def test_invalid_keys_and_limits_are_refused():
     async with tenants(1) as cluster:
         host = cluster.hosts["a"]
         tenant = host.agents.get(Tenant, "a")
@@ -251,12 +251,5 @@ async def test_invalid_keys_and_limits_are_refused(monkeypatch):
                 await host.runs.start(tenant.hold("k"), **options)
         longest = {"key": "é" * 64, "request_id": "r" * 160}
         assert await (await host.runs.start(tenant.work("k"), **longest)) == "k"
-
-        async def no_cluster_time(_):
-            return None
-
-        monkeypatch.setattr(host.runtime.group, "read_time_ms", no_cluster_time)
-        with pytest.raises(quorate.NotCommitted, match="upgrade"):
-            await host.runs.start(tenant.work("k"), key="k", timeout=1)
     with pytest.raises(quorate.UsageError, match="key_limit="):
         quorate.durable(key_limit=0)

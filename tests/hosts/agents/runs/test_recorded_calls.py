@@ -16,6 +16,7 @@ from tests.hosts.agents.runs.children_support import (
     note,
     replay,
     started_in_step,
+    store_runs_without_links,
 )
 from tests.hosts.agents.runs.hosts import pause
 
@@ -112,9 +113,7 @@ async def test_a_scheduled_run_from_before_links_continues(monkeypatch):
         await quorate.step("between", note, "between")
         return await quorate.receive("go")
 
-    for module in ("child_links", "local_runs", "schedules"):
-        target = f"quorate.hosts.agents.runs.{module}.LINKS_VERSION"
-        monkeypatch.setattr(target, 99)
+    store_runs_without_links(monkeypatch)
     async with family(body) as (_, host, _):
         await host.runs.schedule("once", host.agents.get(Parent, "parent").play(), every=5)
         await pause(8)

@@ -4,9 +4,8 @@ import asyncio
 
 import pytest
 
-from quorate.core.errors import NotCommitted, NotFound, OutcomeUnknown, Refused, UsageError
+from quorate.core.errors import NotFound, OutcomeUnknown, Refused, UsageError
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.command_versions import CommandVersions
 from quorate.hosts.agents.runs import concurrency_keys, retention, rows
 from quorate.hosts.agents.runs.run import Run
 from tests.hosts.agents.runs.hosts import pause
@@ -46,15 +45,12 @@ async def test_a_longer_retention_keeps_runs_beyond_the_default():
         assert owners(host) == {"young"}
 
 
-async def test_an_invalid_or_unsupported_retention_is_refused(monkeypatch):
+async def test_an_invalid_retention_is_refused():
     async with running(hosts=1) as cluster:
         runs = cluster.hosts["a"].runs
         for seconds in (59, -1, float("nan"), float("inf"), "60", None, True):
             with pytest.raises(UsageError, match="retention"):
                 await runs.set_retention(seconds)
-        monkeypatch.setattr(CommandVersions, "why_not", lambda *_: "start or upgrade b")
-        with pytest.raises(NotCommitted, match="upgrade b"):
-            await runs.set_retention(60)
         assert await runs.retention() == retention.KEPT_S
 
 

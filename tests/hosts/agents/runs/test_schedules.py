@@ -5,7 +5,6 @@ from datetime import datetime
 import pytest
 
 import quorate
-from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.runs import schedules
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 
@@ -82,7 +81,10 @@ async def test_missed_times_are_one_run_and_overlap_can_be_refused():
 @pytest.mark.parametrize("how", ["forget", "retry", "switch and retry"])
 async def test_runs_do_not_overlap_after_a_new_schedule_or_a_retry(how, is_injected, monkeypatch):
     if is_injected:
-        monkeypatch.setattr(schedules, "KEYS_AND_PAUSES_VERSION", 1000)
+        for module in ("schedules", "run"):
+            monkeypatch.setattr(
+                f"quorate.hosts.agents.runs.{module}.with_schedule_key", lambda _, run: run
+            )
     Exports.started = Exports.most = 0
     name = "n" * schedules.NAME_BYTES_MAX
     async with one_on_b(Clerk) as (cluster, clerk):
@@ -156,14 +158,3 @@ async def test_a_paused_schedule_skips_its_times_and_shows_them():
         await pause(3.5)
         (tick,) = await runs.schedules()
         assert (tick.paused, tick.skipped, len(await runs.list())) == (False, 3, 1)
-
-
-async def test_a_pause_is_refused_until_all_members_support_it():
-    async with VirtualCluster.local(1, command_version_max=8) as cluster:
-        host = cluster.hosts["a"]
-        clerk = await host.agents.start(Clerk, "one")
-        await host.runs.schedule("tick", clerk.work(), every=2, overlap=False)
-        with pytest.raises(quorate.NotCommitted, match="pausing a schedule"):
-            await host.runs.pause_schedule("tick")
-        await pause(3)
-        assert [run.describe()["key"] for run in await host.runs.list()] == [None]

@@ -38,14 +38,14 @@ async def test_interrupted_first_step_keeps_the_old_branch(stage, /):
     assert await stage.run == "old"
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
-async def test_arguments_last_as_long_as_the_run(stage, /, monkeypatch, is_upgraded):
-    if not is_upgraded:
-        monkeypatch.setattr(local_runs, "START_ROWS_VERSION", 1000)
+@pytest.mark.parametrize("is_inline", [True, False], ids=["stored before 0.3.0", "own row"])
+async def test_arguments_last_as_long_as_the_run(stage, /, monkeypatch, is_inline):
+    if is_inline:
+        monkeypatch.setattr(local_runs, "INLINE_ARGUMENTS_BYTES_MAX", 1 << 20)
     await stage.start(lambda *_: quorate.step("one", fail, "one"), TEXT)
     machine = stage.run._group.machine
     assert stage.run.status == "failed"
-    assert (TEXT.encode() in machine.kv_get("r", RUNS).value) != is_upgraded
+    assert (TEXT.encode() in machine.kv_get("r", RUNS).value) == is_inline
     assert (await stage.run.timeline())["args"] == [TEXT]
     CODE["body"] = lambda _, text: quorate.step("one", len, text)
     await stage.run.retry()

@@ -16,7 +16,7 @@ from quorate.consistency.crdt.maps import OrMap
 from quorate.consistency.crdt.overlay import Overlay
 from quorate.consistency.crdt.sequences import Sequence
 from quorate.consistency.replica.states import CrdtState
-from quorate.consistency.store import rpc, visible_state
+from quorate.consistency.store import visible_state
 from quorate.hosts.agents.state.buffer import Dots, Draft
 from tests.hosts.agents.state.state_cluster import StateCluster
 from tests.scenarios import FAST, run_scenario
@@ -212,14 +212,11 @@ async def test_a_turn_costs_the_same_for_any_size(harness, monkeypatch, has_bug)
     assert (ratio < 1.2) != has_bug
 
 
-@pytest.mark.parametrize("is_upgraded", [True, False])
-def test_a_host_that_is_not_an_owner_fetches_only_the_field(monkeypatch, is_upgraded):
+def test_a_host_that_is_not_an_owner_fetches_only_the_field(monkeypatch):
     sizes, plain = [], visible_state.View.to_plain
     monkeypatch.setattr(
         visible_state.View, "to_plain", lambda view: sizes.append(len(view.value)) or plain(view)
     )
-    if not is_upgraded:
-        monkeypatch.setattr(rpc, "PARTIAL_READ_VERSION", 1000)
 
     async def scenario():
         async with VirtualCluster.local(2, **FAST) as cluster:
@@ -229,7 +226,7 @@ def test_a_host_that_is_not_an_owner_fetches_only_the_field(monkeypatch, is_upgr
             assert [await fields["field 7"].value() for fields in maps] == [7, 7]
 
     run_scenario(scenario())
-    assert (max(sizes) < 20) == is_upgraded
+    assert max(sizes) < 20
 
 
 def test_a_turn_that_has_only_changed_fields_still_sees_a_remote_update():
