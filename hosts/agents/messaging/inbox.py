@@ -163,6 +163,7 @@ class Inbox:
         envelope = unpack_message(wire.check(enclosed))
         if envelope.kind > wire.TELL:
             raise ValueError("a forwarded envelope is not an ask or a tell")
+        self._envelopes.expect_link(origin)  # a host that has just started may lack that link
         self._take(origin, envelope, hops)
 
     # --- accepting messages -----------------------------------------------------------------------
