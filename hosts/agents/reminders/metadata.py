@@ -1,8 +1,8 @@
 """Stores the trace context and the retry policy of reminders.
 
-They are kept in separate rows, because hosts of every release must be able to read a reminder's own
-data. A row is written in the commit that sets its reminder. It is valid only while a reminder with
-the same incarnation, ID and schedule exists. The leader deletes other rows.
+They are kept in rows of their own, apart from a reminder's data. A row is written in the commit
+that sets its reminder. It is valid only while a reminder with the same incarnation, ID and schedule
+exists. The leader deletes other rows.
 """
 
 from __future__ import annotations

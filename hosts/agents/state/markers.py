@@ -86,8 +86,8 @@ class Redo(NamedTuple):
     puts: list[Put]
     deltas: list[EncodedDelta]
     floors: Sequence[int] = ()
-    """For each put, the stamp of the key's strong record after the turn. Records from before command
-    version 9 have none.
+    """For each put, the stamp of the key's strong record after the turn. Records from before
+    command version 9 have none.
     """
 
     def size_bytes(self) -> int:
