@@ -23,6 +23,7 @@ from quorate.bench.report.document import report
 from quorate.bench.runner import INTERRUPTED, exit_code, run, until_interrupted
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS, peer_list
 from quorate.hosts.cli.parser import Parser
+from quorate.hosts.settings.path_arguments import path_object
 
 COMMANDS = ("run", "tradeoffs", "compare", "report", "peers")
 
@@ -32,7 +33,9 @@ def parser() -> argparse.ArgumentParser:
     top = Parser(prog="quorate bench", description="Benchmark quorate against its peers.")
     commands = top.add_subparsers(dest="do")
     one = commands.add_parser("run", help="run benchmarks and print a report")
-    one.add_argument("--json", type=Path, metavar="FILE", help="also write the result to FILE")
+    one.add_argument(
+        "--json", type=path_object, metavar="FILE", help="also write the result to FILE"
+    )
     one.add_argument(
         "--only",
         action="append",
@@ -49,7 +52,9 @@ def parser() -> argparse.ArgumentParser:
     )
     one.add_argument("--seconds", type=float, metavar="S", help="the length of one measurement")
     one.add_argument("--repetitions", type=int, metavar="N")
-    one.add_argument("--data", type=Path, metavar="FOLDER", help="a folder on the disk to measure")
+    one.add_argument(
+        "--data", type=path_object, metavar="FOLDER", help="a folder on the disk to measure"
+    )
     tradeoffs.add_options(
         commands.add_parser(
             "tradeoffs",
@@ -60,11 +65,11 @@ def parser() -> argparse.ArgumentParser:
         )
     )
     two = commands.add_parser("compare", help="compare two result files as ratios")
-    two.add_argument("before", type=Path)
-    two.add_argument("after", type=Path)
+    two.add_argument("before", type=path_object)
+    two.add_argument("after", type=path_object)
     three = commands.add_parser("report", help="write tables, plots and an HTML page from results")
-    three.add_argument("results", type=Path, nargs="+", metavar="RESULT.json")
-    three.add_argument("--out", type=Path, required=True, metavar="FOLDER")
+    three.add_argument("results", type=path_object, nargs="+", metavar="RESULT.json")
+    three.add_argument("--out", type=path_object, required=True, metavar="FOLDER")
     four = commands.add_parser("peers", help="list installed peers and how to get the others")
     four.add_argument("--json", action="store_true", dest="as_json")
     return top

@@ -18,6 +18,7 @@ from quorate.bench.report import tradeoffs as report
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.document import was_busy
 from quorate.bench.runner import QUESTION_WITHIN_S, exit_code, precise_loop, run, until_interrupted
+from quorate.hosts.settings.path_arguments import path_object
 
 NAME = "tradeoffs"
 
@@ -73,13 +74,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         )
     parser.add_argument(
         "--out",
-        type=Path,
+        type=path_object,
         default=Path(NAME),
         metavar="FOLDER",
         help="the folder for the picture and the result file",
     )
     parser.add_argument(
-        "--data", type=Path, metavar="FOLDER", help="a folder on the disk to measure"
+        "--data", type=path_object, metavar="FOLDER", help="a folder on the disk to measure"
     )
     parser.add_argument(
         "--json", action="store_true", help="print the result as JSON instead of a table"

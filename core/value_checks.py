@@ -129,7 +129,7 @@ def is_odd_time(item: datetime) -> bool:
 
 
 def has_naive_time(plain: Any) -> bool:
-    """Return whether a plain value has a naive datetime, which releases up to 0.2.0 cannot read."""
+    """Return whether a plain value has a naive datetime."""
     kind = type(cast(object, plain))
     if kind in (dict, list, tuple):
         return any(map(has_naive_time, plain.items() if kind is dict else plain))

@@ -11,6 +11,7 @@ from typing import Any
 from quorate.chaos.live.runner.options import EXIT_CODES, RunOptions
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.parser import Parser
+from quorate.hosts.settings.path_arguments import path_string
 
 EPILOG = """\
 exit codes: {codes}, wrong usage 2, interrupted 130
@@ -70,13 +71,19 @@ def _add(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser
 
 
 def _folder(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--folder", default="runs", metavar="FOLDER", help="the results (runs)")
+    parser.add_argument(
+        "--folder", default="runs", type=path_string, metavar="FOLDER", help="the results (runs)"
+    )
 
 
 def _run(commands: Subparsers) -> None:
     run = _add(commands, "run", "run an experiment file, or one workload under faults")
     run.add_argument(
-        "file", nargs="?", metavar="FILE", help="an experiment; see `quorate chaos example`"
+        "file",
+        nargs="?",
+        type=path_string,
+        metavar="FILE",
+        help="an experiment; see `quorate chaos example`",
     )
     run.add_argument("--virtual", action="store_true", help="run the file in virtual time")
     add = partial(run.add_argument, action=_TrackedOption)
@@ -95,7 +102,11 @@ def _suite(commands: Subparsers) -> None:
         help="fault plans separated by spaces, or single faults by commas (all, and three mixes)",
     )
     suite.add_argument(
-        "--page", default="RESULTS.md", metavar="FILE", help="the table (RESULTS.md)"
+        "--page",
+        default="RESULTS.md",
+        type=path_string,
+        metavar="FILE",
+        help="the table (RESULTS.md)",
     )
     suite.add_argument(
         "--jobs", type=int, default=1, help="parallel tests; each needs about half a core (1)"

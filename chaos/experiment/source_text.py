@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from quorate.core.errors import ConfigError, UsageError
 from quorate.hosts.settings.config import suggestion
-from quorate.hosts.settings.text_files import NO_TEXT, likely_cause, read_bytes, text_of
+from quorate.hosts.settings.text_files import decode_text, read_bytes
 
 Place = tuple[str | int, ...]
 """The keys and list positions that lead to a value."""
@@ -45,8 +45,9 @@ class Source:
     def __init__(self, path: str | Path) -> None:
         self.path = path
         self._mistakes: list[tuple[int, str]] = []
+        what = f"{path}: the file"
         try:
-            text = text_of(read_bytes(path, f"{path}: the file"))
+            text = decode_text(read_bytes(path, what), what)
         except ConfigError as error:
             raise ExperimentError(str(error)) from error
         try:
@@ -55,12 +56,7 @@ class Source:
         except (ValueError, RecursionError) as error:
             at = re.search(r"at line (\d+)", str(error))
             line = int(at[1]) if at else text.rstrip().count("\n") + 1
-            message = f"{path}:{line}: invalid TOML: {error}{likely_cause(text, error)}"
-            raise ExperimentError(message) from error
-        for token in TOKEN.finditer(text):
-            if not token["skip"] and re.search(NO_TEXT, token[0]):
-                line = text.count("\n", 0, token.start()) + 1
-                raise ExperimentError(f"{path}:{line}: this line is not UTF-8: save it as UTF-8")
+            raise ExperimentError(f"{path}:{line}: invalid TOML: {error}") from error
 
     def line(self, place: Place) -> int:
         """Return the line of a value. For a missing value, return the line of its table."""

@@ -75,7 +75,9 @@ def read(lines: Iterable[str | bytes], notes: list[str]) -> Iterator[Event]:
         try:
             yield _event(line, number)
         except MalformedHistory as error:
-            if line[-1:] in ("\n", b"\n"):
+            text = line if isinstance(line, str) else line.decode(errors="replace")
+            # A first line with NUL characters is in a wider encoding, and not torn.
+            if text.endswith("\n") or (number == 1 and "\0" in text):
                 raise
             torn = str(error)
             notes.append(
@@ -90,7 +92,12 @@ def _event(line: str | bytes, number: int) -> Event:
             f"line {number}: {len(line)} bytes, {LINE_BYTES_MAX} at most: record smaller values"
         )
     try:
-        text = line if isinstance(line, str) else line.decode(json.detect_encoding(line))
+        text = line if isinstance(line, str) else line.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        text = None
+    if text is None or "\0" in text:  # ASCII text in a wider encoding is valid UTF-8
+        raise MalformedHistory(f"line {number}: not UTF-8 text: convert the history to UTF-8")
+    try:
         body: Any = _DECODER.decode(text)
     except (ValueError, RecursionError) as error:
         raise MalformedHistory(

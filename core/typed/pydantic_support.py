@@ -1,4 +1,4 @@
-"""Calls into Pydantic, which is optional and imported only when a program uses its types."""
+"""Calls into Pydantic, which is imported only when a program uses its types. It needs 2.11."""
 
 from __future__ import annotations
 
@@ -34,10 +34,11 @@ def _adapter(kind: Any) -> Any:
 
 @lru_cache(maxsize=1024)
 def _by_name(kind: Any) -> dict[str, bool]:
-    """The options that accept field names as well as aliases. Pydantic has them since 2.11."""
-    validate = kind.model_validate if is_model(kind) else _adapter(kind).validate_python
-    known = "by_name" in inspect.signature(validate).parameters
-    return {"by_name": True, "by_alias": True} if known else {}
+    """The options that accept field names as well as aliases, unless an override lacks them."""
+    is_overridden = is_model(kind) and kind.model_validate.__module__ != "pydantic.main"
+    if is_overridden and "by_name" not in inspect.signature(kind.model_validate).parameters:
+        return {}
+    return {"by_name": True, "by_alias": True}
 
 
 def dumps_its_fields(kind: Any) -> bool:
@@ -73,7 +74,7 @@ def serialisers(value: Any) -> Iterator[Callable[[], object]]:
     if not is_model(kind):
         yield lambda: _adapter(kind).dump_python(value, mode="json", warnings=False)
         return
-    yield value.model_dump  # the form of earlier releases, which their hosts and programs expect
+    yield value.model_dump  # the form that readers without the class expect
     yield lambda: _dump_without_changed_defaults(value)
     for options in _DUMP_OPTIONS:
         yield lambda options=options: value.model_dump(warnings=False, **options)

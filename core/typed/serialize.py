@@ -113,7 +113,7 @@ def _flatten_pydantic(value: object) -> object:
             check_value(plain)
             if (reason := difference(value, read_pydantic(kind, plain), allowed)) is not None:
                 reasons.append(reason)
-            elif has_naive_time(plain):  # prefer the JSON form, which earlier releases use
+            elif has_naive_time(plain):  # prefer the JSON form, which stored values already have
                 naive_forms.append(plain)
             else:
                 return plain

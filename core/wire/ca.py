@@ -1,4 +1,4 @@
-"""A cluster's own certificate authority (CA). It needs the `tls` extra, and does no file I/O.
+"""A cluster's own certificate authority (CA). It does no file I/O.
 
 Its certificates pass the strict RFC 5280 checks that Python's default context makes from 3.13 on.
 """

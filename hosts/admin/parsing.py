@@ -19,7 +19,13 @@ from quorate.hosts.host import Host
 TIMEOUT_DEFAULT_S = 5
 TIMEOUT_MAX_S = 3600.0
 BODY_BYTES_MAX = 4 << 20
-CODINGS = ("identity", "gzip", "x-gzip", "deflate")
+WINDOW_BITS = {
+    "gzip": 16 + zlib.MAX_WBITS,
+    "x-gzip": 16 + zlib.MAX_WBITS,
+    "deflate": zlib.MAX_WBITS,
+}
+"""How zlib is told the format of each Content-Encoding."""
+CODINGS = ("identity", *WINDOW_BITS)
 
 HOST: web.AppKey[Host] = web.AppKey("host")
 SPENT_S: web.RequestKey[float] = web.RequestKey("spent_s")
@@ -108,9 +114,8 @@ def coding(request: web.Request) -> str:
     return ",".join(request.headers.getall("Content-Encoding", ())).lower() or "identity"
 
 
-def _unpacked(data: bytes) -> bytes:
-    headed = data[:1] == b"\x1f" or data[0] & 0xF == zlib.DEFLATED  # Some clients send raw deflate.
-    unpacker = zlib.decompressobj(zlib.MAX_WBITS + 32 if headed else -zlib.MAX_WBITS)
+def _unpacked(data: bytes, coding: str) -> bytes:
+    unpacker = zlib.decompressobj(WINDOW_BITS[coding])
     plain = unpacker.decompress(data, BODY_BYTES_MAX + 1)
     if len(plain) > BODY_BYTES_MAX:
         raise web.HTTPRequestEntityTooLarge(BODY_BYTES_MAX, len(plain))
@@ -123,7 +128,7 @@ async def body(request: web.Request) -> bytes:
     """Return the decompressed request body, which may have at most `BODY_BYTES_MAX` bytes."""
     try:
         data = await request.read()
-        return _unpacked(data) if data and coding(request) != "identity" else data
+        return _unpacked(data, coding(request)) if data and coding(request) != "identity" else data
     except web.HTTPRequestEntityTooLarge as error:
         raise LimitExceeded(f"the request body is over {BODY_BYTES_MAX} bytes") from error
     except (web.RequestPayloadError, ConnectionError, zlib.error) as error:

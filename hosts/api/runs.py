@@ -35,6 +35,7 @@ from quorate.hosts.api.formatting.escaping import word
 from quorate.hosts.api.idempotency import unless_finished
 from quorate.hosts.api.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pagination import Page, budget, cursor, first_of
+from quorate.hosts.settings.path_arguments import path_string
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs import run as handles
@@ -187,7 +188,9 @@ _CHECK = Command(
         metavar="MODULE:CLASS",
         help="a class of the new code; repeat the option for each class",
     ),
-    Argument("--backup", metavar="FILE", help="read this backup instead of a cluster"),
+    Argument(
+        "--backup", type=path_string, metavar="FILE", help="read this backup instead of a cluster"
+    ),
     Argument(
         "--strict", action="store_true", help="exit code 1 also if a run could not be checked"
     ),

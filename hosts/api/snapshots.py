@@ -10,6 +10,7 @@ from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import QUERY, Empty
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.operation import BINARY, Argument, Command, Operation
+from quorate.hosts.settings.path_arguments import path_string
 
 SECTION = "Host and cluster"
 
@@ -84,6 +85,7 @@ backup = Operation(
         "backup",
         Argument(
             "file",
+            type=path_string,
             metavar="FILE",
             help="the output file; replaced only once the new backup is complete",
         ),

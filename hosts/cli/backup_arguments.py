@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.hosts.settings.path_arguments import path_string
+
 
 def add(commands: Any, add_command: Any) -> None:
     """Add the commands. `add_command` adds one with the common options."""
     about = "create the data folders of a new cluster from a backup, or verify the backup"
     restore = add_command(commands, "restore", about)
-    restore.add_argument("file", metavar="FILE")
+    restore.add_argument("file", type=path_string, metavar="FILE")
     restore.add_argument(
         "--data",
         nargs="+",
         action="extend",
         default=[],
+        type=path_string,
         metavar="FOLDER",
         help="one data folder for each new host; the folder's name becomes the host ID",
     )
@@ -35,7 +38,11 @@ def add(commands: Any, add_command: Any) -> None:
     about = "make a stopped host a cluster of one after the majority is permanently lost"
     recover = add_command(commands, "recover", about)
     recover.add_argument(
-        "--data", required=True, metavar="FOLDER", help="the surviving host's data folder"
+        "--data",
+        required=True,
+        type=path_string,
+        metavar="FOLDER",
+        help="the surviving host's data folder",
     )
     recover.add_argument(
         "--keep-host",

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.hosts.settings.path_arguments import path_string
+
 
 def add(commands: Any, add_command: Any) -> None:
     """Add the command. `add_command` adds one with the common options."""
-    certs = commands.add_parser(
-        "certs", help="create and renew a certificate authority and host certificates"
-    )
+    about = "create and renew a certificate authority and host certificates"
+    certs = commands.add_parser("certs", help=about, description=about)
     verbs = certs.add_subparsers(dest="verb", metavar="VERB", required=True)
 
     def verb(name: str, about: str, days: int | None) -> Any:
@@ -17,6 +18,7 @@ def add(commands: Any, add_command: Any) -> None:
         made.add_argument(
             "--dir",
             default="certs",
+            type=path_string,
             metavar="FOLDER",
             help="the folder of the files (default: certs)",
         )

@@ -17,21 +17,15 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
+from cryptography import x509
+
 from quorate.core import platform
 from quorate.core.errors import UsageError
 from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
+from quorate.core.wire.ca import Authority, Key, Validity, pem_of
 from quorate.core.wire.x509 import certificates
 from quorate.hosts.api.formatting.escaping import echo, word
 from quorate.hosts.settings.config import check_host_id
-
-try:
-    from cryptography import x509
-
-    from quorate.core.wire.ca import Authority, Key, Validity, pem_of
-except ImportError as missing:
-    raise UsageError(
-        'quorate certs needs an extra: in a checkout of quorate, run pip install ".[tls]"'
-    ) from missing
 
 CA: Final = "ca"
 VALIDITY_DAYS_MAX: Final = 36_500

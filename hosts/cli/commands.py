@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import json
 import re
-import sys
 from collections.abc import Callable, Iterator
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, cast, get_origin
@@ -30,21 +29,6 @@ COMMON: Final = frozenset(("command", "verb", "version", "json", "admin", "ca", 
 """Every command has these attributes. A field of such a name is stored with a trailing `_`."""
 
 
-def import_msgspec_quickly() -> None:
-    """Import msgspec without typing_extensions, which would slow a command down by a fifth.
-
-    msgspec falls back on `typing`, which is enough for the table. It may not be enough for a user's
-    types, so a process that runs a user's code must not call this.
-    """
-    modules: dict[str, Any] = sys.modules
-    if "typing_extensions" not in modules:
-        modules["typing_extensions"] = None
-        try:
-            import_module("msgspec")
-        finally:
-            del modules["typing_extensions"]
-
-
 def _declared(name: str) -> Iterator[tuple[Operation, Command]]:
     for operation in table.operations_of(table.COMMANDS[name][0]):
         yield from ((operation, one) for one in operation.commands if one.name == name)
@@ -59,7 +43,8 @@ def add(commands: Any, ask: Ask, name: str, verb: str | None = None) -> None:
     for operation, command in _declared(name):
         by_verb.setdefault(command.verb, (operation, command))
     if "" not in by_verb:
-        parent = commands.add_parser(name, help=table.COMMANDS[name][1])
+        about = table.COMMANDS[name][1]
+        parent = commands.add_parser(name, help=about, description=about)
         commands = parent.add_subparsers(dest="verb", metavar="VERB", required=True)
     for operation, command in [by_verb[verb]] if verb in by_verb else by_verb.values():
         parser = ask(commands, command.verb or name, command.about or _lower(operation.summary))

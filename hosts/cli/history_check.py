@@ -10,13 +10,12 @@ import argparse
 import json
 
 from quorate.consistency.check import models
-from quorate.consistency.check.history import History
+from quorate.consistency.check.history import History, MalformedHistory
 from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.wgl import STEPS_MAX
 from quorate.core.errors import UsageError
 from quorate.hosts.api.formatting.escaping import echo
-from quorate.hosts.cli.standard_input import open_input, read_lines
-from quorate.hosts.settings.text_files import encoding_of
+from quorate.hosts.cli.standard_input import open_input
 from quorate.hosts.settings.value_checks import checked_path
 
 
@@ -50,8 +49,8 @@ def _options(args: argparse.Namespace) -> models.Options:
 def _read(path: str) -> History:
     try:
         with open_input() if path == "-" else open(checked_path(path, "the history"), "rb") as file:
-            # UTF-8 is decoded by line, because a crash may have cut the last character in two.
-            is_utf8 = encoding_of(file.peek(4)) == "utf-8"
-            return load(file if is_utf8 else read_lines(file, "the history"))
+            return load(file)  # decoded by line, because a crash may have cut the last character
+    except MalformedHistory as error:
+        raise MalformedHistory(f"{'standard input' if path == '-' else path}: {error}") from error
     except OSError as error:
         raise UsageError(f"the history {path} cannot be read: {error.strerror}") from error

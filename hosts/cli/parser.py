@@ -14,11 +14,10 @@ from functools import partial
 from typing import Any, NoReturn
 
 from quorate.consistency.check.model_names import MODELS
-from quorate.core.errors import ConfigError
 from quorate.hosts.api import table
 from quorate.hosts.cli import backup_arguments, cert_arguments
 from quorate.hosts.cli import commands as declared
-from quorate.hosts.settings.value_checks import checked_path
+from quorate.hosts.settings.path_arguments import path_string
 
 ADMIN_DEFAULT = "127.0.0.1:7501"
 
@@ -60,19 +59,11 @@ ALSO_SPELT: dict[tuple[str, ...], tuple[str, ...]] = {
 
 
 class Parser(argparse.ArgumentParser):
-    """The parser of all commands. It checks each path: a FILE, a FOLDER or a `Path`."""
+    """The parser of all commands. Its errors show no token."""
 
     def __init__(self, formatter_class: Any = argparse.HelpFormatter, **options: Any) -> None:
         # argparse would import shutil to find the terminal's width.
         super().__init__(formatter_class=partial(formatter_class, width=_columns() - 2), **options)
-
-    def _get_value(self, action: argparse.Action, arg_string: str) -> Any:
-        if action.metavar in ("FILE", "FOLDER") or hasattr(action.type, "__fspath__"):
-            try:
-                arg_string = checked_path(arg_string, "the path")
-            except ConfigError as error:
-                raise argparse.ArgumentError(action, str(error)) from None
-        return super()._get_value(action, arg_string)
 
     def error(self, message: str) -> NoReturn:
         """Exit with a usage error, hiding any word that is long enough to be a misplaced token."""
@@ -93,8 +84,6 @@ def _columns() -> int:
 def parse(words: Sequence[str]) -> argparse.Namespace:
     """Parse a command line. Raises `SystemExit`, as argparse does."""
     words = [*ALSO_SPELT.get(tuple(words[:2]), words[:2]), *words[2:]]
-    if words and words[0] in table.COMMANDS and words[:2] != ["run", "check"]:
-        declared.import_msgspec_quickly()
     return build(*words[:2]).parse_args(words)
 
 
@@ -102,12 +91,15 @@ def build(only: str | None = None, verb: str | None = None) -> argparse.Argument
     """Build the parser. If `only` names a command, omit all other commands and verbs."""
     parser = Parser(
         prog="quorate",
+        usage="%(prog)s [-h] [--version] COMMAND ...",
         description="Run and manage a quorate cluster.",
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--version", action="store_true", help="print the version and exit")
-    made = parser.add_subparsers(dest="command", metavar="COMMAND")
+    made = parser.add_subparsers(
+        prog="quorate", dest="command", metavar="COMMAND", help=argparse.SUPPRESS
+    )
     # Building every command takes longer than most commands run.
     for names, add in (
         (["host"], _host),
@@ -125,12 +117,17 @@ def build(only: str | None = None, verb: str | None = None) -> argparse.Argument
     return parser if made.choices or only == "--version" else build()
 
 
-def _group_help(parser: Any, commands: Subparsers) -> None:
-    """List the commands under `GROUPS`. argparse has no public way to group subcommands."""
-    entries = {entry.dest: entry for entry in commands._choices_actions}
-    parser._positionals._group_actions.remove(commands)
+def _group_help(parser: argparse.ArgumentParser, commands: Subparsers) -> None:
+    """List the commands under `GROUPS`, as text, because argparse cannot group subcommands."""
+    import textwrap  # only the help needs it
+
+    indent = " " * (max(map(len, commands.choices)) + 2)
+    wrapper = textwrap.TextWrapper(max(_columns() - 4, 2 * len(indent)), subsequent_indent=indent)
     for title, names in GROUPS.items():
-        parser.add_argument_group(title)._group_actions += [entries[name] for name in names.split()]
+        rows = (
+            name.ljust(len(indent)) + commands.choices[name].description for name in names.split()
+        )
+        parser.add_argument_group(title, "\n".join(map(wrapper.fill, rows)))
 
 
 def _add(commands: Subparsers, name: str, about: str, **options: Any) -> argparse.ArgumentParser:
@@ -150,7 +147,10 @@ def _ask(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser
         ),
     )
     asking.add_argument(
-        "--ca", metavar="FILE", help="use HTTPS and trust this CA file (PEM; default: $QUORATE_CA)"
+        "--ca",
+        type=path_string,
+        metavar="FILE",
+        help="use HTTPS and trust this CA file (PEM; default: $QUORATE_CA)",
     )
     asking.add_argument("--token", help="the admin API's bearer token (default: $QUORATE_TOKEN)")
     asking.add_argument(
@@ -187,7 +187,12 @@ def _host(commands: Subparsers) -> None:
         help="a label for this host (repeatable)",
     )
     host.add_argument("--id", help="the host ID, made of a-z 0-9 . _ -")
-    host.add_argument("--data", metavar="FOLDER", help="the data folder; each host needs its own")
+    host.add_argument(
+        "--data",
+        type=path_string,
+        metavar="FOLDER",
+        help="the data folder; each host needs its own",
+    )
     host.add_argument(
         "--listen",
         metavar="HOST:PORT",
@@ -244,11 +249,20 @@ def _host(commands: Subparsers) -> None:
     )
     secret = host.add_mutually_exclusive_group()
     secret.add_argument("--secret", help="shared secret, for loopback (visible to `ps`)")
-    secret.add_argument("--secret-file", metavar="FILE", help="read the shared secret from a file")
-    host.add_argument("--tls-cert", metavar="FILE", help="this host's certificate (PEM)")
-    host.add_argument("--tls-key", metavar="FILE", help="this host's private key (PEM)")
+    secret.add_argument(
+        "--secret-file", type=path_string, metavar="FILE", help="read the shared secret from a file"
+    )
     host.add_argument(
-        "--tls-ca", metavar="FILE", help="the CA that signs the peers' certificates (PEM)"
+        "--tls-cert", type=path_string, metavar="FILE", help="this host's certificate (PEM)"
+    )
+    host.add_argument(
+        "--tls-key", type=path_string, metavar="FILE", help="this host's private key (PEM)"
+    )
+    host.add_argument(
+        "--tls-ca",
+        type=path_string,
+        metavar="FILE",
+        help="the CA that signs the peers' certificates (PEM)",
     )
     host.add_argument(
         "--admin", metavar="HOST:PORT", help="the address on which to serve the admin API"
@@ -257,10 +271,23 @@ def _host(commands: Subparsers) -> None:
     token.add_argument("--token", help="the admin API's bearer token (visible to `ps`)")
     for role in ("admin", "operate", "application", "read"):
         (token if role == "admin" else host).add_argument(
-            f"--{role}-token-file", metavar="FILE", help=f"a file with tokens of the role `{role}`"
+            f"--{role}-token-file",
+            type=path_string,
+            metavar="FILE",
+            help=f"a file with tokens of the role `{role}`",
         )
-    host.add_argument("--admin-tls-cert", metavar="FILE", help="the admin API's certificate (PEM)")
-    host.add_argument("--admin-tls-key", metavar="FILE", help="the admin API's private key (PEM)")
+    host.add_argument(
+        "--admin-tls-cert",
+        type=path_string,
+        metavar="FILE",
+        help="the admin API's certificate (PEM)",
+    )
+    host.add_argument(
+        "--admin-tls-key",
+        type=path_string,
+        metavar="FILE",
+        help="the admin API's private key (PEM)",
+    )
     host.add_argument(
         "--log-level",
         type=str.lower,
@@ -280,7 +307,10 @@ def _host(commands: Subparsers) -> None:
         help="format of the log on standard error (default: text)",
     )
     host.add_argument(
-        "--config", metavar="FILE", help="a TOML settings file; command line options override it"
+        "--config",
+        type=path_string,
+        metavar="FILE",
+        help="a TOML settings file; command line options override it",
     )
 
 
@@ -293,6 +323,7 @@ def _chat(commands: Subparsers) -> None:
     chat.add_argument("--instructions", metavar="TEXT", help="the instructions of a new chat")
     chat.add_argument(
         "--data",
+        type=path_string,
         metavar="FOLDER",
         help="run a single host in this folder instead of contacting a cluster",
     )
@@ -344,7 +375,9 @@ def _demo(commands: Subparsers) -> None:
         default=5.0,
         help="seconds of load before the leader is killed (default: 5)",
     )
-    demo.add_argument("--data", metavar="FOLDER", help="keep the hosts' files here")
+    demo.add_argument(
+        "--data", type=path_string, metavar="FOLDER", help="keep the hosts' files here"
+    )
     demo.add_argument(
         "--plain", action="store_true", help="print plain lines instead of the live view"
     )

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import argparse
+import codecs
 import os
 from typing import Any, cast
 
@@ -13,7 +14,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.wire.auth import SharedSecret
 from quorate.hosts.settings.config import SECRETS, load_toml
 from quorate.hosts.settings.roles import ROLES, read_secret_file, read_token_file
-from quorate.hosts.settings.text_files import text_of
+from quorate.hosts.settings.text_files import decode_utf8, not_utf8
 from quorate.hosts.settings.value_checks import refuse_credentials
 
 PLAIN = (
@@ -133,13 +134,14 @@ def peer(text: str) -> tuple[str, str]:
 def read_secret(path: str) -> str:
     """Return a secret file's stripped text, or its hex if it is binary. Raises `ConfigError`."""
     data = read_secret_file(path, "secret")
-    try:  # Keep a UTF-8 BOM, because hosts of the last release authenticate with it.
-        text = data.decode().replace("\r\n", "\n").replace("\r", "\n").strip()
+    # Text in a wider encoding must not pass for random bytes, which have few zeros.
+    if data.startswith((codecs.BOM_LE, codecs.BOM_BE)) or data.count(0) > len(data) / 4:
+        raise not_utf8(f"the secret file {path}")
+    try:
+        text = decode_utf8(data).strip()
     except UnicodeDecodeError:
-        text = text_of(data).strip()
-        if not text.isprintable():
-            SharedSecret(data)  # Rejects a secret that is too short.
-            text = data.hex()
+        SharedSecret(data)  # Rejects a secret that is too short.
+        return data.hex()
     if not text:
         raise ConfigError(f"the secret file {path} is empty")
     return text

@@ -1,4 +1,4 @@
-"""Reads standard input for all commands, in the same encodings as settings files."""
+"""Reads standard input for all commands. Like settings files, it must be UTF-8."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 
 from quorate.core.errors import UsageError
-from quorate.hosts.settings.text_files import encoding_of
+from quorate.hosts.settings.text_files import not_utf8
 
 
 def open_input() -> io.BufferedReader:
@@ -20,17 +20,17 @@ def open_input() -> io.BufferedReader:
     return open(sys.stdin.fileno(), "rb", closefd=False)
 
 
-def read_lines(file: io.BufferedReader, what: str = "standard input") -> Iterator[str]:
+def read_lines(file: io.BufferedReader) -> Iterator[str]:
     """Yield lines with their endings as they arrive, then close the file. Raises `UsageError`."""
-    encoding = sys.stdin.encoding if file.isatty() else encoding_of(file.peek(4))
+    encoding = sys.stdin.encoding if file.isatty() else "utf-8-sig"
     try:
         with io.TextIOWrapper(file, encoding, newline="") as text:
-            for number, line in enumerate(text):
-                if "\0" in line:  # UTF-16 that its first characters did not reveal
-                    raise UsageError(f"{what} has a NUL character: convert it to UTF-8")
-                yield line if number else line.removeprefix("\ufeff")
+            for line in text:
+                if "\0" in line:  # ASCII text in a wider encoding is valid UTF-8
+                    raise not_utf8("standard input")
+                yield line
     except UnicodeDecodeError:
-        raise UsageError(f"{what} is not valid {encoding.upper()}: convert it to UTF-8") from None
+        raise not_utf8("standard input") from None
 
 
 def is_piped() -> bool:

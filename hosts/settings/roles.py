@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from quorate.core.errors import ConfigError, Forbidden
-from quorate.hosts.settings.text_files import TOKEN_CHARS_MIN, read_bytes, text_of, token_lines
+from quorate.hosts.settings.text_files import TOKEN_CHARS_MIN, decode_text, read_bytes, token_lines
 
 Role = Literal["read", "application", "operate", "admin"]
 ROLES: Final[tuple[Role, ...]] = ("read", "application", "operate", "admin")
@@ -76,7 +76,7 @@ def parse_tokens(texts: Mapping[str, str], from_files: Container[str] = ()) -> l
 
 def read_token_file(path: str) -> str:
     """Return the text of a token file. Raises `ConfigError`."""
-    return text_of(read_secret_file(path, "token"))
+    return decode_text(read_secret_file(path, "token"), f"the token file {path}")
 
 
 def read_secret_file(path: str, kind: str) -> bytes:

@@ -1,13 +1,11 @@
-"""Reads settings and secret files in any Unicode encoding that an editor may have used.
+"""Reads settings, token and experiment files, which must be UTF-8.
 
-Bytes from a legacy code page cannot be decoded reliably, so they are accepted only where they have
-no effect, as in comments. An error gives the line number but never the line, which may contain a
-secret.
+An error never shows a file's contents, which may include a secret.
 """
 
 from __future__ import annotations
 
-import json
+import io
 import re
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,26 +16,6 @@ if TYPE_CHECKING:
 
 FILE_BYTES_MAX: Final = 1 << 20
 TOKEN_CHARS_MIN: Final = 16
-ENCODINGS: Final = (
-    (rb"\xff\xfe\0\0|[^\0]\0\0\0", "utf-32-le"),
-    (rb"\0\0\xfe\xff|\0\0\0[^\0]", "utf-32-be"),
-    (rb"\xff\xfe|[^\0]\0[^\0]\0", "utf-16-le"),
-    (rb"\xfe\xff|\0[^\0]\0[^\0]", "utf-16-be"),
-)
-"""Encodings by the start of a file, which is a byte order mark or ASCII text."""
-NO_TEXT: Final = "[\udc80-\udcff]"
-CAUSES: Final = (
-    (f"{NO_TEXT}|\0", "is not UTF-8: save the file as UTF-8"),
-    ("[\u2018-\u201f\xab\xbb]", 'has typographic quotes: write "'),
-    ("[\xa0\u2000-\u200f\u202f\u3000\ufeff]", "has an unusual or invisible space: retype it"),
-    ("^```", "is a Markdown code fence: delete it"),
-    (r'"[^"]*\\', "has a backslash between double quotes: write 'single quotes'"),
-    (r"^\s*[\w-]+\s*:", "has a colon: write name = value"),
-    (
-        r"=\s*[A-Za-z/.~]|=\s*[\d.]+:",
-        "has a bare word: put strings in quotes, and write booleans as true or false",
-    ),
-)
 
 
 def read_bytes(path: str | Path, what: str) -> bytes:
@@ -54,18 +32,25 @@ def read_bytes(path: str | Path, what: str) -> bytes:
     return data
 
 
-def encoding_of(data: bytes) -> str:
-    """Return the encoding of text that starts with these bytes."""
-    return next((name for start, name in ENCODINGS if re.match(start, data)), "utf-8")
-
-
-def text_of(data: bytes) -> str:
-    """Decode text, drop its byte order mark and normalize line ends. Bad bytes match `NO_TEXT`."""
+def decode_text(data: bytes, what: str) -> str:
+    """Decode a file, without its byte order mark and with Unix line ends. Raises `ConfigError`."""
     try:
-        text = data.decode(encoding_of(data))
+        text = decode_utf8(data)
     except UnicodeDecodeError:
-        text = data.decode("utf-8", "surrogateescape")
-    return re.sub("\r\n?", "\n", text.lstrip("\ufeff").removesuffix("\x1a"))
+        raise not_utf8(what) from None
+    if "\0" in text:  # ASCII text in a wider encoding is valid UTF-8
+        raise not_utf8(what)
+    return text
+
+
+def decode_utf8(data: bytes) -> str:
+    """Like `decode_text`, but allows NUL characters. Raises `UnicodeDecodeError`."""
+    return io.StringIO(data.decode("utf-8-sig"), newline=None).read()
+
+
+def not_utf8(what: str) -> ConfigError:
+    """Return the error for input in another encoding."""
+    return ConfigError(f"{what} is not UTF-8 text: convert it to UTF-8")
 
 
 def read_toml(path: str | Path) -> tuple[dict[str, Any], list[str]]:
@@ -73,25 +58,12 @@ def read_toml(path: str | Path) -> tuple[dict[str, Any], list[str]]:
     import tomllib  # Commands that only decode their input start faster without it.
 
     what = f"the settings file {path}"
-    text = text_of(read_bytes(path, what))
+    text = decode_text(read_bytes(path, what), what)
     try:
         values = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
-        raise ConfigError(f"{what} is not TOML: {error}{likely_cause(text, error)}") from error
-    for name, value in values.items():
-        if re.search(NO_TEXT, json.dumps([name, value], ensure_ascii=False, default=str)):
-            raise ConfigError(
-                f"{what} is not UTF-8, and {name!r} has a character that depends on its code "
-                "page: save the file as UTF-8"
-            )
+        raise ConfigError(f"{what} is not TOML: {error}") from error
     return values, re.findall(r"""(?m)^\s*\[\s*["']?([\w-]+)""", text)
-
-
-def likely_cause(text: str, error: Exception) -> str:
-    """Return the end of a message that explains a TOML syntax error, or an empty string."""
-    at = re.search(r"at line (\d+)", str(error))
-    line = text.split("\n")[int(at[1]) - 1] if at else ""
-    return next((f"; that line {why}" for sign, why in CAUSES if re.search(sign, line)), "")
 
 
 def token_lines(text: str) -> list[tuple[str, str]]:

@@ -23,7 +23,6 @@ MATCH_ERROR_TEXT = {
     "hosts/ai/stream_errors.py": "errors of model providers",
     "hosts/ai/events.py": "compares two errors",
     "hosts/user_code/call_user_code.py": "an error of asyncio",
-    "hosts/settings/text_files.py": "an error of tomllib",
     "hosts/sync/client_and_host.py": "an error of this process",
 }
 """The files that may match the text of an error, each with the reason."""

@@ -105,17 +105,24 @@ def test_an_action_is_parsed_into_its_fields(text: str, fields: dict[str, Any]) 
     assert action == replace(action, **fields)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_files_of_windows_editors(tmp_path: Path, encoding: str) -> None:
     wanted = load(saved(tmp_path, GOOD))
     assert load(saved(tmp_path, GOOD.replace("\n", "\r\n"), encoding)) == wanted
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "cp1252"])
+def test_a_file_in_another_encoding_is_refused_by_name(tmp_path: Path, encoding: str) -> None:
+    path = saved(tmp_path, f"# Köln\n{GOOD}", encoding)
+    with pytest.raises(ExperimentError, match=f"{path.name}: the file is not UTF-8"):
+        load(path)
 
 
 @pytest.mark.parametrize(
     ("old", "new", "line", "text"),
     [
         ('"40 s"', "40 s", 2, "invalid TOML"),
-        ('"40 s"', "\u201c40 s\u201d", 2, "typographic quotes"),
+        ('"40 s"', "\u201c40 s\u201d", 2, "invalid TOML"),
         ('"40 s"', "40", 2, "with a unit"),
         ('"40 s"', '"61 min"', 2, "at most 3600 s"),
         ('duration = "40 s"', "", 1, "the duration is missing"),

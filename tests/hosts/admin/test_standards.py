@@ -5,6 +5,7 @@ lists.
 from __future__ import annotations
 
 import gzip
+import zlib
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
@@ -36,6 +37,8 @@ CONDITIONS = (
 UNHEEDED = (
     ("PUT /v1/kv/k", {"Content-Encoding": "gzip"}, b"not so", 400),
     ("PUT /v1/kv/k", {"Content-Encoding": "gzip"}, gzip.compress(b"123456", 0)[:-10], 400),
+    ("PUT /v1/kv/k", {"Content-Encoding": "gzip"}, zlib.compress(b"1"), 400),
+    ("PUT /v1/kv/k", {"Content-Encoding": "deflate"}, zlib.compress(b"1", wbits=-15), 400),
     ("PUT /v1/kv/k", {"Content-Encoding": "compress"}, b"1", 415),
     ("PUT /v1/kv/k", {"Content-Encoding": "gzip"}, gzip.compress(b"1".ljust(5 << 20)), 413),
     ("PUT /v1/kv/k", {"Content-Range": "bytes 0-0/2"}, b"1", 400),
@@ -90,6 +93,10 @@ async def test_a_request_that_cannot_be_honoured_is_a_client_error(
                 )
                 assert (await answer.json())["outcome"] == "not_applied"
         assert await host.kv.get("k") is None
+        await http.put(
+            "/v1/kv/k", data=zlib.compress(b"6"), headers={"Content-Encoding": "deflate"}
+        )
+        assert await host.kv.get("k") == 6
         await http.put("/v1/kv/k", data=gzip.compress(b"7"), headers={"Content-Encoding": "gzip"})
         assert await host.kv.get("k") == 7
         for path in ("/livez", "/v1/watch", "/v1/kv/k", "/v1/kv/absent"):

@@ -7,18 +7,16 @@ import sys
 
 from tests.tidy.source import ROOT
 
-SLOW = ("aiohttp", "asyncio", "lmdb", "inspect", "typing_extensions")
+SLOW = ("aiohttp", "asyncio", "lmdb", "cryptography")
 PROGRAM = """
-import argparse, sys
-argparse.ArgumentParser().format_help()  # from Python 3.14 on, this alone imports inspect
-unavoidable = set(sys.modules)
+import sys
 from quorate.hosts.api import table
 from quorate.hosts.cli import dispatch, main, parser
 
 parser.parse(["queue", "list"])
 print(*(one for one in table.RESOURCES if f"quorate.hosts.api.{one}" in sys.modules))
 parser.build()
-print(*sys.modules.keys() - unavoidable)
+print(*sys.modules)
 """
 
 

@@ -80,7 +80,7 @@ def test_an_empty_history_is_unknown(tmp_path: Path, capsys: Capture) -> None:
     assert "has no operations that this model checks" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_standard_input_is_read_like_a_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture, encoding: str
 ) -> None:
@@ -136,7 +136,9 @@ def test_a_missing_file_and_a_folder_are_named(tmp_path: Path, capsys: Capture) 
 
 def test_bytes_that_are_no_text_are_malformed(tmp_path: Path, capsys: Capture) -> None:
     file = tmp_path / "history.jsonl"
-    for data, why in ((b"\xff{}\n", "line 1: not JSON"), (b"\xff\xfe{}\n", "not valid UTF-16")):
+    wide = ("utf-16", "utf-16-le", "utf-16-be", "utf-32")
+    texts = (dump(STALE[0]).strip(), "".join(map(dump, STALE)))
+    for data in (b"\xff{}\n", *(text.encode(encoding) for text in texts for encoding in wide)):
         file.write_bytes(data)
         assert main(["check", str(file), "--model", "register"]) == 2
-        assert why in capsys.readouterr().err
+        assert f"{file}: line 1: not UTF-8" in capsys.readouterr().err

@@ -99,31 +99,36 @@ def test_the_files_that_hold_a_secret_are_known(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
-def test_files_are_read_as_editors_save_them(tmp_path: Path, encoding: str, mark: str) -> None:
+def test_files_are_read_as_editors_save_them(tmp_path: Path, mark: str) -> None:
     file, token = tmp_path / "a.toml", tmp_path / "token"
     text = f'{mark}id = "a"\r\ndata = "Köln"\radmin_tokens = {{ read = "r", operate = "o" }}'
-    file.write_bytes(text.encode(encoding))
-    token.write_bytes(f"{mark}{TOKEN}\r\n".encode(encoding))
+    file.write_bytes(text.encode())
+    token.write_bytes(f"{mark}{TOKEN}\r\n".encode())
     values = gathered("--config", str(file), "--read-token-file", str(token))
+    assert read_secret(str(token)) == TOKEN
     assert values.pop("admin_token_files") == {"read": str(token)}
     assert values == {"id": "a", "data": "Köln", "admin_tokens": {"read": TOKEN, "operate": "o"}}
 
 
-def test_a_code_page_does_not_matter_in_a_comment(tmp_path: Path) -> None:
-    (tmp_path / "a").write_bytes('id = "a" # in Köln\ndata = "d"'.encode("cp1252"))
-    assert gathered("--config", str(tmp_path / "a")) == {"id": "a", "data": "d"}
+@pytest.mark.parametrize("option", ["--config", "--read-token-file", "--secret-file"])
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+def test_a_file_in_another_encoding_is_refused_by_name(
+    tmp_path: Path, encoding: str, mark: str, option: str
+) -> None:
+    file = tmp_path / "wide"
+    file.write_bytes(f"{mark}{TOKEN}\r\n".encode(encoding))
+    with pytest.raises(ConfigError, match="is not UTF-8 text: convert it") as refused:
+        gathered("--id", "a", "--data", "d", option, str(file))
+    assert str(file) in str(refused.value)
 
 
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ('secret = "hush, Köln"'.encode("cp1252"), "'secret'.*save the file as UTF-8"),
-        ("secret = “hush”".encode(), "line 2.*typographic quotes"),
-        ('secret\xa0= "hush"'.encode(), "invisible space"),
-        (rb'data = "C:\data"', "backslash"),
-        (b"secret: hush", "name = value"),
-        (b"secret = hush", "in quotes"),
+        ('secret = "hush, Köln"'.encode("cp1252"), "not UTF-8 text"),
+        ("secret = “hush”".encode(), "not TOML.*line 2"),
+        (b"secret = hush", "not TOML.*line 2"),
         (b"data = 7", "data must be a quoted string"),
         pytest.param(b"data = " + b"[" * 5000, "not TOML", id="deep"),
     ],
@@ -136,7 +141,7 @@ def test_a_file_is_refused_with_the_cause(tmp_path: Path, line: bytes, why: str)
 
 
 def test_a_secret_may_be_random_bytes(tmp_path: Path) -> None:
-    file, data = tmp_path / "secret", bytes(range(120, 152))
+    file, data = tmp_path / "secret", bytes((0, *range(121, 152)))
     file.write_bytes(data)
     assert read_secret(str(file)) == data.hex()
     file.write_bytes(data[:10])

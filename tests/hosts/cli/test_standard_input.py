@@ -32,8 +32,8 @@ def pipe(monkeypatch: pytest.MonkeyPatch) -> Iterator[Pipe]:
         yield fill
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
-async def test_values_are_read_in_any_unicode_encoding(
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+async def test_values_are_read_with_or_without_a_byte_order_mark(
     shell: Shell, host: Host, /, capsys: Capture, pipe: Pipe, encoding: str
 ) -> None:
     pipe("Köln\r\n".encode(encoding))
@@ -55,9 +55,9 @@ async def test_input_that_cannot_be_used_is_refused(
     shell: Shell, host: Host, /, capsys: Capture, pipe: Pipe
 ) -> None:
     for words, data, why in (
-        ("kv put k - --text", "Köln".encode("cp1252"), "not valid UTF-8"),
-        ("kv put k -", "12".encode("utf-16")[:-1], "not valid UTF-16"),
-        ("kv put k - --text", "Łukasz".encode("utf-16-le"), "NUL character"),
+        ("kv put k - --text", "Köln".encode("cp1252"), "standard input is not UTF-8"),
+        ("kv put k -", "12".encode("utf-16"), "not UTF-8"),
+        ("kv put k - --text", "Łukasz".encode("utf-16-le"), "not UTF-8"),
         ("agent call a add - -", b"1", "only one value"),
     ):
         pipe(data)
