@@ -61,7 +61,6 @@ def evaluate(
             function = user_function(expectation.function, experiment.path.parent)
             word, reason = check_calls(function, recorded.calls)
         elif expectation.kind == "converges" and len(experiment.hosts) == 1:
-            # Not `unknown`, which would change the exit code of files that pass in 0.3.0.
             word, reason = SKIPPED, "nothing was examined: one host has no replicas to compare"
         elif expectation.kind in CHECKED:
             word, reason = _checked(expectation, recorded, verdicts)

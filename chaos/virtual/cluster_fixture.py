@@ -25,10 +25,8 @@ from quorate.chaos.virtual.coverage import OF_APPLICATIONS
 from quorate.chaos.virtual.invariants import InvariantChecker
 from quorate.chaos.virtual.network import SILENCE_S, Link
 from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
-from quorate.chaos.virtual.threshold_faults import THRESHOLDS
 from quorate.chaos.virtual.time_skip import skip_time
 from quorate.core.errors import QuorateError
-from quorate.core.usage_warnings import warn_once
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.host import Host
 from quorate.hosts.pytest_plugin import Hooks, RunningCluster, Test
@@ -130,7 +128,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
                 self.loop.run_until_complete(self._recover_if_possible())
             try:
                 result = self._run_within(scenario, timeout)
-                self._check_tasks()
+                self._programs.check_tasks()
             finally:
                 injection.calm()
                 self._is_recovering = len(injection.struck) > struck and not self._calmed
@@ -155,15 +153,6 @@ class VirtualRun(RunningCluster, ChosenFaults):
             if not error.args and limit.expired():
                 error.args = (f"the run did not end within timeout={timeout:g} virtual seconds",)
             raise
-
-    def _check_tasks(self) -> None:
-        try:
-            self._programs.check_tasks()
-        except Exception as error:
-            # The tests of earlier releases have none of these faults, and keep their verdicts.
-            if THRESHOLDS.keys() & self.faults.kinds:
-                raise
-            warn_once("failed task", f"a task on a host raised {error!r}: await it, or handle that")
 
     async def _recover(self, timeout: float) -> None:
         async with self.cluster.deploying, asyncio.timeout(timeout):

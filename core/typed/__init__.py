@@ -7,13 +7,12 @@ read back before it is sent, and refused if it would change.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 
-from quorate.core.errors import WrongType  # tidy-ok: errors lie below everything
+from quorate.core.errors import UsageError, WrongType  # tidy-ok: errors lie below everything
 from quorate.core.typed import deserialize
 from quorate.core.typed.compiler import Compiler
 from quorate.core.typed.details import MarkedValue, restore_unset, with_details
@@ -157,11 +156,11 @@ def _check_dataclass(value: object, plain: object) -> None:
 
 
 def check_type(wanted: Any) -> Any:
-    """Return the argument `type=`. Warns unless it is a type or None."""
+    """Return the argument `type=`. Raises `UsageError` unless it is a type or None."""
     if wanted is None or isinstance(wanted, type) or get_origin(wanted) is not None:
         return wanted
     if wanted.__class__.__module__ not in ("typing", "typing_extensions"):  # as of a `NewType`
-        warnings.warn(f"type= takes a type, such as list[str], not {wanted!r:.60}", stacklevel=3)
+        raise UsageError(f"invalid type={wanted!r:.60}: give a type, such as int or list[str]")
     return wanted
 
 

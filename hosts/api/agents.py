@@ -236,7 +236,7 @@ class CallAgent(OneAgent):
     ] = ""
 
 
-CallAgent.__name__ = "Call"  # The released title of its schema.
+CallAgent.__name__ = "Call"  # The title of its schema in the OpenAPI document.
 
 
 class Answer(Struct):

@@ -19,7 +19,7 @@ SECTION = "Host and cluster"
 
 class Client(Struct):
     id: Annotated[str, "The host and the number of the connection"]
-    name: Annotated[str, "`machine:pid`; empty for a client of an earlier release"]
+    name: Annotated[str, "`machine:pid`"]
     host: str
     address: str
     role: str

@@ -7,7 +7,6 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from quorate.core.errors import NotCommitted
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty
 from quorate.hosts.api.formatting import tables
@@ -143,8 +142,6 @@ async def limit_history(call: Call, request: HistoryLimitRequest) -> HistoryLimi
     from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE
 
     group, value = call.host.runtime.group, codec.dumps(request.bytes)
-    if remedy := group.versions.why_not(commands.HISTORY_SIZE_VERSION):
-        raise NotCommitted(f"the limit needs a release that supports it on every member: {remedy}")
     put = commands.put(LIMIT_KEY, value, ns=LIMIT_NAMESPACE)
     _, _, answer = await group.once.propose(
         LIMIT_NAMESPACE, put, len(value), call.timeout, call.request_id

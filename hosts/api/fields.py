@@ -53,7 +53,7 @@ Value = Annotated[Any, Meta(description=_TAGGED)]
 Object = dict[str, Any]
 Limit = Annotated[Positive, "Maximum number of results", CAPPED]
 After = Annotated[str, "The `after` value of the previous page"]
-_UNANSWERED = "Hosts whose part is missing, because they are unreachable or run an earlier release"
+_UNANSWERED = "Hosts whose part is missing, because they are unreachable"
 Unanswered = Annotated[list[str], Meta(description=_UNANSWERED)]
 
 

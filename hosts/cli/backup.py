@@ -65,7 +65,6 @@ async def download(client: AdminClient, file: str | Path, *, history: bool = Fal
     meter = ProgressLine("saved")
     meter(0, 0)  # No data arrives until the cluster has copied its state.
     try:
-        # Hosts of earlier releases refuse the parameter, even if it is false.
         query = {"history": "true"} if history else {}
         async with client.download("POST", "/v1/backup", **query) as (headers, data):
             expected_bytes = int(headers.get("Quorate-Backup-Bytes", "0"))

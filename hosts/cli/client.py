@@ -1,9 +1,9 @@
 """The command's client for the admin API, with failover between hosts.
 
 A write goes to a second host only if the first certainly did not apply it, or if it has a request
-ID that both hosts support. With several addresses, each host is first probed for readiness, so that
-a dead host does not cause an unknown outcome. A follower's leader hint is followed once, and never
-from HTTPS to plain HTTP, which would expose the token.
+ID. With several addresses, each host is first probed for readiness, so that a dead host does not
+cause an unknown outcome. A follower's leader hint is followed once, and never from HTTPS to plain
+HTTP, which would expose the token.
 """
 
 from __future__ import annotations
@@ -65,7 +65,6 @@ class AdminClient:
         self.timeout_s = timeout_s
         self._tls = believing(ca) if ca is not None or "https://" in addresses else None
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._know_ids: set[AdminAddress] = set()
 
     async def __aenter__(self) -> Self:
         return self
@@ -172,8 +171,6 @@ class AdminClient:
         doubt: Problem | None = None
         async with aclosing(self._living(failed)) as places:
             async for place in places:
-                if doubt is not None and place not in self._know_ids:
-                    continue
                 try:
                     exchange = await self._there_or_at_leader(place, request)
                 except Problem as problem:
@@ -187,7 +184,7 @@ class AdminClient:
                         raise doubt or problem from None
                     failed[place] = problem
                     if request.method != "GET" and problem.outcome != "not_applied":
-                        if "Idempotency-Key" not in request.headers or place not in self._know_ids:
+                        if "Idempotency-Key" not in request.headers:
                             raise
                         doubt = problem
                 else:
@@ -224,9 +221,7 @@ class AdminClient:
     async def _probe(self, place: AdminAddress, wait_s: float) -> Problem | None:
         """Return why the host is not ready, or None if it is."""
         try:
-            with await self._begun(place, Request("GET", "/readyz", {}), wait_s) as probe:
-                if probe.headers.get("Server") == "quorate":  # Older hosts ignore request IDs.
-                    self._know_ids.add(place)
+            (await self._begun(place, Request("GET", "/readyz", {}), wait_s)).close()
         except Problem as problem:
             return problem
         return None
@@ -238,7 +233,6 @@ class AdminClient:
             leader = _other_leader(place, problem)
             if leader is None:
                 raise
-        self._know_ids.discard(place)  # The leader may not support request IDs.
         return await self._begun(leader, request, self.timeout_s + SLACK_S)
 
     async def _begun(self, place: AdminAddress, request: Request, wait_s: float) -> Exchange:

@@ -33,10 +33,10 @@ async def _verdict(client: AdminClient) -> dict[str, Any]:
 
 
 def _unknown(why: Problem) -> dict[str, Any]:
-    remedy = {
-        401: "Pass the host's token with --token or $QUORATE_TOKEN.",
-        404: "That host runs an older release: try another host, or use `quorate status`.",
-    }.get(why.body.get("status", 0), "Start the host, or try another one with --admin.")
+    if why.body.get("status") == 401:
+        remedy = "Pass the host's token with --token or $QUORATE_TOKEN."
+    else:
+        remedy = "Start the host, or try another one with --admin."
     summary = f"The request failed: {why}."
     finding = {
         "kind": "unknown",
@@ -83,7 +83,7 @@ async def status(args: argparse.Namespace, client: AdminClient) -> int:
     body = await client.ask("GET", "/v1/cluster")
     try:
         verdict = body["health"] = await _verdict(client)
-    except Problem:  # The host is of an older release or has just gone: use its own view.
+    except Problem:  # The host has just gone: use its own view.
         works = body.get("leader") is not None
     else:
         works = verdict["level"] != "critical"

@@ -16,7 +16,6 @@ from typing import Any, NamedTuple, Self, TypeVar, cast
 from urllib.parse import urlsplit
 
 from quorate.core.errors import UsageError
-from quorate.core.old_releases import with_upgrade_advice
 from quorate.hosts.cli.blocking import beside
 
 PIECE_BYTES = 1 << 20
@@ -35,8 +34,6 @@ class Problem(Exception):
 
     def __init__(self, body: Mapping[str, Any]) -> None:
         self.body = dict(body)
-        if "detail" in body:
-            self.body["detail"] = with_upgrade_advice(str(body["detail"]))
         super().__init__(str(self.body.get("detail") or body.get("title")))
         wrong = body.get("status") in (400, 413)
         self.exit_code = 2 if wrong else 1

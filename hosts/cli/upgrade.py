@@ -14,7 +14,7 @@ async def finalize(args: argparse.Namespace, client: AdminClient) -> tuple[Any, 
     headers = {} if args.request_id is None else {"Idempotency-Key": args.request_id}
     body = await client.ask("POST", "/v1/upgrade:finalize", headers=headers)
     version = body["command_version"]
-    if version < COMMAND_VERSION:  # an old host reports success at its own version
+    if version < COMMAND_VERSION:  # a host that is not upgraded reports success at its own version
         members = (await client.ask("GET", "/v1/cluster"))["members"]
         supported = {member["id"]: member["command_version_supported"] or 0 for member in members}
         old = [host for host, newest in supported.items() if newest <= version]

@@ -115,7 +115,7 @@ function agentState(where) {
 
 function agentOrders(all, { name, host }) {
   const others = all.hosts.filter(one =>
-    one.id != host && one.agents != null && !one.draining && (one.report || one.older));
+    one.id != host && one.agents != null && !one.draining && one.report);
   return [
     others.map(({ id }) => order(`Move to ${id}`, {
       where: path`agents/${name}/move`, body: { to: id },

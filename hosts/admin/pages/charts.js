@@ -30,7 +30,7 @@ function chartsCard() {
       h("div.charts", Object.entries(CHARTS).map(([title, [unit, lines]]) => chart(title, unit,
         lines.map(([label, of, tone = "active"]) => ({ label, tone, values: of(history) })), at))),
       history.missing.length > 0 && note(`Not included: ${history.missing.join(", ")} `
-        + "(unreachable from here, or of an older release)."),
+        + "(unreachable from here)."),
     ];
   }));
 }

@@ -36,13 +36,12 @@ function hostCard(all, host) {
       Certificate: ends.length > 0 && "until " + new Date(1000 * Math.min(...ends))
         .toLocaleDateString(undefined, { dateStyle: "medium" }),
       Address: [host.address, host.version && remark("v" + host.version)],
-      "Last heard": !report && !host.older && host.unheard_s != null
+      "Last heard": !report && host.unheard_s != null
         && span(host.unheard_s) + " ago",
     }),
-    !report && note(host.older ? "This host runs an older release, which reports no details."
-      : "This host cannot be reached from here."),
-    row(all.leader && (report || host.older) && hostOrders(all, host),
-      host.admin && id != all.host && !host.older
+    !report && note("This host cannot be reached from here."),
+    row(all.leader && report && hostOrders(all, host),
+      host.admin && id != all.host
         && h("a.end", { href: pageOf(host) }, "Its dashboard")));
 }
 
@@ -114,7 +113,7 @@ function groupCard(all) {
   return card("Raft group",
     figures({
       Leader: all.leader ?? h("span.wrong", "none"), Term: most("term"),
-      "Voters reachable": `${voters.filter(one => one.report || one.older).length} of ${voters.length}`,
+      "Voters reachable": `${voters.filter(one => one.report).length} of ${voters.length}`,
       Committed: most("commit_index"), "Command version": all.health.command_version,
     }),
     table(["Latency", "Now", "p50", "p99"], Object.entries(LATENCIES).map(

@@ -20,7 +20,7 @@ function liveOrLast(where, show) {
 
 const unanswered = ({ unanswered: hosts }, what) => hosts.length > 0 && h("p", badge("incomplete"),
   ` The ${what} of ${hosts.length > 1 ? "hosts" : "host"} ${hosts.join(", ")} are missing. `,
-  "A host that is unreachable or runs an earlier release does not report them.");
+  "An unreachable host does not report them.");
 const example = (text, code) => [text, " ", h("code", code)];
 const whole = number => h("code", JSON.stringify(number));  // it may exceed 2 ** 53
 
@@ -108,7 +108,7 @@ function locksView(all, { prefix, after, elections }) {
 const clientsView = (all, { after }) => card("Connected clients", liveOrLast(paged("clients", { after }), page => [
   keyedTable(["Client", "Host", "Address", "Role", "Release", "Connected for", "Calls", "Takes jobs from"],
     page.clients, one => one.id, one => [
-      one.name || "unnamed", one.host, one.address, one.role, one.release || "earlier",
+      one.name || "unnamed", one.host, one.address, one.role, one.release,
       span(one.connected_s), one.calls_total,
       one.queues.length ? one.queues.map((queue, at) =>
         [at > 0 && ", ", link(queue, { view: "queues", queue })]) : null],

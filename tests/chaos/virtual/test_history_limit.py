@@ -40,10 +40,8 @@ async def test_a_lower_limit_shrinks_the_history_of_an_idle_cluster(hosts):
         assert (await host.request("disk.usage"))["history_bytes_max"] == 16 * MIB
 
 
-async def test_a_limit_is_refused_if_it_is_too_small_or_a_member_would_ignore_it():
-    async with VirtualCluster.local(1, command_version_max=8, **FAST) as cluster:
+async def test_a_limit_that_is_too_small_is_refused():
+    async with VirtualCluster.local(1, **FAST) as cluster:
         host = cluster.hosts["a"]
         with pytest.raises(quorate.UsageError):
             await host.request("disk.limit_history", bytes=MIB)
-        with pytest.raises(quorate.NotCommitted, match="upgrade finalize"):
-            await host.request("disk.limit_history", bytes=16 * MIB)

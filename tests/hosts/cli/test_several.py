@@ -71,7 +71,9 @@ async def test_a_stalled_host_is_sent_no_write(
     monkeypatch.setattr("quorate.hosts.cli.client.PROBE_S", 0.5)
     dead.listen()
     async with served() as well:
-        assert (await put(at(dead), well.admin_address))["revision"] == well.machine.revision
+        assert (await put(at(dead), well.admin_address))[
+            "revision"
+        ] == well.runtime.group.machine.revision
         assert await contents(well) == {"k": 1}
     with dead.accept()[0] as heard:
         assert b"PUT" not in heard.recv(4096)
@@ -95,24 +97,9 @@ async def test_a_change_in_doubt_goes_on_only_under_a_request_id() -> None:
 
 
 @scenario
-async def test_a_release_that_ignores_request_ids_has_no_part_in_a_second_try(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async with served() as new:
-        monkeypatch.setattr("quorate.hosts.admin.server.name_server", lambda *_: asyncio.sleep(0))
-        async with served() as old:
-            puts = {host: spy(host.kv, "put") for host in (old, new)}
-            for first, second in ((old, new), (new, old)):
-                puts[first].side_effect, puts[second].side_effect = OutcomeUnknown("lost"), None
-                with pytest.raises(Problem, match="lost"):
-                    await put(first.admin_address, second.admin_address, headers=ONCE)
-                assert await contents(second) == {}
-
-
-@scenario
 async def test_a_watch_goes_on_at_the_next_host_with_values_of_any_size() -> None:
     async with served() as first, served() as second:
-        start = first.machine.revision + 1
+        start = first.runtime.group.machine.revision + 1
         for host in (first, second):
             assert (await host.kv.put("k", "\0" * 1_000_000)).revision == start
         await second.kv.put("k", "\u2028")

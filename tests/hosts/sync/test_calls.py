@@ -57,7 +57,7 @@ def test_keys_lists_watches_and_copies(either):
 
 
 @pytest.mark.parametrize("wrong", ["int", 0, (int, str), [int], len, Item("tea", 1)])
-def test_a_type_argument_that_is_not_a_type_warns_at_the_call(either, wrong):
+def test_a_type_argument_that_is_not_a_type_raises_at_the_call(either, wrong):
     cluster, name = either
     kv, store = cluster.kv, cluster.store("untyped")
     calls = [kv.watch, kv.follow, cluster.registry.watch, cluster.election("e").watch]
@@ -68,10 +68,11 @@ def test_a_type_argument_that_is_not_a_type_warns_at_the_call(either, wrong):
     if name == "host":
         calls.append(store.events("e").watch)
     for call in calls:
-        with pytest.warns(UserWarning, match="type= takes a type"):
+        with pytest.raises(quorate.UsageError, match=r"invalid type=.*give a type"):
             call(type=wrong)
-    with pytest.warns(UserWarning, match="takes a type"), pytest.raises(quorate.WrongType):
+    with pytest.raises(quorate.UsageError, match="invalid type="):
         kv.update("missing", str, type=wrong)
+    assert kv.get("missing") is None
 
 
 def test_a_type_argument_may_be_any_annotation(host):

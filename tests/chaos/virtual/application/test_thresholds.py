@@ -336,12 +336,11 @@ def test_a_task_that_is_kept_cannot_fail_unnoticed(nemesis, is_awaited, usage_lo
         await asyncio.sleep(1)
         await asyncio.gather(*tasks * is_awaited, return_exceptions=True)
 
-    fails = nemesis == "unloads" and not is_awaited
     with simulated(nemesis, hosts=1) as run:
         run.on_start(lambda host: tasks.append(asyncio.create_task(fail())))
-        with pytest.raises(ZeroDivisionError) if fails else nullcontext():
+        with nullcontext() if is_awaited else pytest.raises(ZeroDivisionError):
             run.run(scenario())
-    assert len(usage_log()) == (nemesis == "pauses" and not is_awaited)
+    assert not usage_log()
 
 
 def test_a_deploy_replaces_the_hooks_and_warns_of_a_class_that_replaces_none(usage_log):
