@@ -122,7 +122,7 @@ async def test_an_agent_that_breaks_too_often_is_failed(harness: FakeCluster, /)
     harness.a.activate("x")
     await harness.pass_time(50)
     assert len(ups()) == 6  # and five restarts
-    record = harness.b.runtime.group.machine.agent("x")
+    record = harness.b.group.machine.agent("x")
     assert record is not None and record.status == "failed"
     assert (
         "until a later call or due work restarts it: ValueError: a leg came off"
@@ -148,7 +148,7 @@ async def test_the_error_decides_whether_it_counts(
     world_errors.extend([error] * 12)
     harness.a.activate("x")
     await harness.pass_time(200)
-    record = harness.a.runtime.group.machine.agent("x")
+    record = harness.a.group.machine.agent("x")
     assert record is not None and (len(ups()), record.status) == (starts, status)
 
 
@@ -174,7 +174,7 @@ async def test_a_hung_agent_is_restarted_and_its_old_activation_writes_nothing(
     former.post(hang, label="hang")
     await harness.pass_time(20)
     assert harness.a.live["x"] is not former and not former.alive
-    bound = harness.b.runtime.group.machine.agent("x")
+    bound = harness.b.group.machine.agent("x")
     assert bound is not None and bound.epoch > record.epoch and bound.host == "a"
     assert [epoch for _, _, epoch in ups()] == [record.epoch, bound.epoch]
     await harness.pass_time(60)

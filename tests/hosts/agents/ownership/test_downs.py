@@ -140,7 +140,7 @@ async def test_a_handler_that_raises_hears_it_again(harness: OwnershipCluster, /
     await family(harness)
     failing.append("not now")
     await harness.b.bindings.stop("x0")
-    harness.a.runtime.group.rng.random = lambda: 0.0  # no jitter
+    harness.a.group.rng.random = lambda: 0.0  # no jitter
     await harness.pass_time(2)
     assert len(heard) == 3 and harness.value("w", "x0") is None and rows(harness) == 1
     failing.clear()
@@ -169,7 +169,7 @@ async def test_a_failing_down_notice_becomes_a_dead_letter_and_blocks_no_other(
     assert [name for _, name, _ in heard].count("x1") == 1
     (problem,) = harness.a.problems
     assert "not him" in problem and "was dead-lettered" in problem
-    assert not harness.a.runtime.group.machine.downs_for("w")
+    assert not harness.a.group.machine.downs_for("w")
 
 
 async def test_a_watcher_without_a_handler_acknowledges_notices_silently(

@@ -146,7 +146,7 @@ async def test_an_owner_that_dies_while_the_agent_is_being_started(
         refused += isinstance(ended, OwnerDead)
         started += not isinstance(ended, BaseException)
     assert refused + started == 40 and refused > 5 and started > 5
-    assert harness.a.runtime.group.machine.agents_count() == 0
+    assert harness.a.group.machine.agents_count() == 0
     assert harness.ownership().statistics()["owners"]["owners"] == 0
 
 
@@ -204,7 +204,7 @@ async def test_orphans_go_by_their_policy(harness: OwnershipCluster, /) -> None:
         "stays",
         "adopted",
     ]
-    record = harness.a.runtime.group.machine.agent("adopted")
+    record = harness.a.group.machine.agent("adopted")
     assert record is not None and set(record.owners) == set(mum)
     await harness.a.bindings.stop("grandma")
     await tab.close()

@@ -32,9 +32,9 @@ class Site:
     def __init__(self, harness: PlacementCluster, host: MiniHost) -> None:
         self.host = host
         self.id = host.name
-        self.group = host.runtime.group
-        self.bindings = Bindings(host.runtime.group)
-        self.hosts = AgentHosts(host.runtime.group, lambda peer: False)
+        self.group = host.group
+        self.bindings = Bindings(host.group)
+        self.hosts = AgentHosts(host.group, lambda peer: False)
         self.reading = IDLE
         self.lease = 0
         self.row: HostRow | None = None
@@ -42,7 +42,7 @@ class Site:
         loop: Any = harness.mini.loop
         me: Any = SimpleNamespace(
             host_id=self.id,
-            group=host.runtime.group,
+            group=host.group,
             loop=loop,
             send=lambda peer, message, lane: harness.send(self.id, peer, message),
             is_up=lambda peer: not (host.cut or harness.mini.hosts[peer].cut),
@@ -127,7 +127,7 @@ class PlacementCluster:
 
     async def move(self, name: str, to: str) -> None:
         """Have the current host bind the agent elsewhere, as the mover does."""
-        record = self.leader.runtime.group.machine.agent(name)
+        record = self.leader.group.machine.agent(name)
         assert record is not None
         if name in self.refuses:
             raise NotCommitted(f"{name} has a turn that does not end")
@@ -171,7 +171,7 @@ class PlacementCluster:
         for site in self.sites.values():
             if not site.host.cut:
                 site.placement.on_peer(host, up=False)
-        await self.leader.runtime.group.propose(commands.lease_revoke(lease), 16, 5)
+        await self.leader.group.propose(commands.lease_revoke(lease), 16, 5)
 
     def lead(self, name: str) -> None:
         self.mini.lead(name)
@@ -193,16 +193,16 @@ class PlacementCluster:
     # --- observations -----------------------------------------------------------------------------
 
     def agents(self) -> list[AgentRecord]:
-        return self.leader.runtime.group.machine.agents(limit=100_000)
+        return self.leader.group.machine.agents(limit=100_000)
 
     def record(self, name: str) -> AgentRecord | None:
-        return self.leader.runtime.group.machine.agent(name)
+        return self.leader.group.machine.agent(name)
 
     def numbers(self) -> dict[str, int]:
         """Map each host ("" for none) to the number of agents that run there under a valid
         lease.
         """
-        machine = self.leader.runtime.group.machine
+        machine = self.leader.group.machine
         found = dict.fromkeys(self.sites, 0)
         for record in self.agents():
             runs = record.lease != 0 and machine.lease(record.lease) is not None

@@ -188,7 +188,7 @@ async def test_an_agent_that_once_had_a_place_is_never_stopped_for_want_of_one(
     await harness.join("b", "c", classes={})
     await harness.sites["a"].tell(classes={})
     lease = harness.sites["a"].lease
-    await harness.leader.runtime.group.propose(commands.lease_revoke(lease), 16, 5)
+    await harness.leader.group.propose(commands.lease_revoke(lease), 16, 5)
     await harness.pass_time(60)
     assert harness.numbers() == {"": 1}
 
@@ -203,7 +203,7 @@ async def test_when_all_hosts_start_again_the_first_does_not_get_everything(
     await harness.begin(names(300))
     for site in harness.sites.values():
         command = commands.lease_revoke(site.lease)
-        await harness.leader.runtime.group.propose(command, 16, 5)
+        await harness.leader.group.propose(command, 16, 5)
         for other in harness.sites:
             site.placement.on_peer(other, up=True)
     await harness.join("b")

@@ -126,9 +126,9 @@ class MiniEngine:
 
     def __init__(self, harness: FakeCluster, host: MiniHost, reminders: type[Reminders]) -> None:
         self.host = host
-        self.group = host.runtime.group
+        self.group = host.group
         self.host_id = host.name
-        self.now = host.runtime.group.clock.monotonic
+        self.now = host.group.clock.monotonic
         self.problems: list[str] = []
         loop: Any = harness.mini.loop
         self.gate = TurnGate(loop, self.now)
@@ -136,16 +136,16 @@ class MiniEngine:
         self.handled_tells = HandledTells()
         self.take_stored_tell = lambda *_: None
         self.context = SimpleNamespace(
-            group=host.runtime.group,
+            group=host.group,
             loop=loop,
             host_id=host.name,
             departure=Departure(loop.time, 5.0),
             settings=AgentSettings(),
             on_problem=self.problems.append,
-            error_log=host.runtime.group.error_log,
+            error_log=host.group.error_log,
         )
         self.host_lease = self.lease = FakeHostLease()
-        self.bindings = Bindings(host.runtime.group)
+        self.bindings = Bindings(host.group)
         self.classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self.live: dict[str, Activation] = {}
         self.running: dict[Activation, None] = {}

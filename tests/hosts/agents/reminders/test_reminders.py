@@ -50,13 +50,13 @@ def remind(id_: str, **when: Any) -> Any:
 async def test_a_one_shot_fires_once_and_is_gone(harness: FakeCluster, /) -> None:
     await harness.start(Clerk)
     await harness.turn("x", remind("bill", after=5, data={"sum": 3}))
-    assert [r.id for r in harness.b.runtime.group.machine.reminders("x")] == ["bill"]
+    assert [r.id for r in harness.b.group.machine.reminders("x")] == ["bill"]
     await harness.pass_time(4.9)
     assert fired == []
     await harness.pass_time(0.2)
     assert fired == [("a", "bill", {"sum": 3}, 0)] and harness.value("x", "bill") == 1
     await harness.pass_time(100)
-    assert len(fired) == 1 and harness.a.runtime.group.machine.reminders("x") == []
+    assert len(fired) == 1 and harness.a.group.machine.reminders("x") == []
 
 
 async def test_a_periodic_one_fires_at_each_period(harness: FakeCluster, /) -> None:
@@ -80,7 +80,7 @@ async def test_a_reminder_is_set_atomically_with_its_turn(harness: FakeCluster, 
         await harness.turn("x", breaks)
     await harness.pass_time(5)
     assert fired == [] and harness.value("x", "half") is None
-    assert harness.a.runtime.group.machine.reminders("x") == []
+    assert harness.a.group.machine.reminders("x") == []
 
 
 async def test_a_turn_sees_what_it_set_and_forgot(harness: FakeCluster, /) -> None:
@@ -97,9 +97,9 @@ async def test_a_turn_sees_what_it_set_and_forgot(harness: FakeCluster, /) -> No
         assert [r.id for r in agent.reminders()] == ["b"]
 
     await harness.turn("x", work)
-    rows = harness.a.runtime.group.machine.reminders("x")
+    rows = harness.a.group.machine.reminders("x")
     assert [row.id for row in rows] == ["b"]
-    assert harness.a.runtime.group.machine.agent("x").reminders == 1 and record.reminders == 0  # type: ignore[union-attr]
+    assert harness.a.group.machine.agent("x").reminders == 1 and record.reminders == 0  # type: ignore[union-attr]
     await harness.pass_time(20)
     assert fired == [("a", "b", [2], 0)]
 
@@ -128,7 +128,7 @@ async def test_a_handler_may_set_its_own_reminder_again(harness: FakeCluster, /)
     await harness.turn("x", remind("step", after=2, data=1))
     await harness.pass_time(30)
     assert [data for _, _, data, _ in fired] == [1, 2, 3]
-    assert harness.a.runtime.group.machine.reminders("x") == []
+    assert harness.a.group.machine.reminders("x") == []
 
 
 async def test_a_reminder_activates_a_passive_agent(harness: FakeCluster, /) -> None:
@@ -202,7 +202,7 @@ async def test_a_second_turn_for_the_same_firing_is_refused(harness: FakeCluster
 
     record = await harness.start(Clerk)
     await harness.turn("x", remind("once", after=5))
-    row = harness.a.runtime.group.machine.reminder("x", "once")
+    row = harness.a.group.machine.reminder("x", "once")
     assert row is not None
     await harness.pass_time(6)
     assert harness.value("x", "once") == 1
@@ -218,7 +218,7 @@ async def test_a_handler_that_raises_is_rolled_back_and_tried_again(
     await harness.start(Clerk)
     failing.add("bill")
     await harness.turn("x", remind("bill", after=5))
-    harness.a.runtime.group.rng.random = lambda: 0.0  # no jitter
+    harness.a.group.rng.random = lambda: 0.0  # no jitter
     await harness.pass_time(5 + 0.5 + 1 + 0.6)  # at 5, 5.5, 6.5
     assert len(fired) == 3 and harness.value("x", "bill") is None
     failing.clear()
@@ -239,8 +239,8 @@ async def test_a_one_shot_that_always_fails_becomes_a_dead_letter(harness: FakeC
     )
     await harness.pass_time(1300)
     assert len(fired) == RETRY.tries and len(harness.a.problems) == 1
-    assert not harness.a.runtime.group.machine.reminders("x")
-    assert len(harness.a.runtime.group.machine.kv_range(ns=DEAD)) == 1
+    assert not harness.a.group.machine.reminders("x")
+    assert len(harness.a.group.machine.kv_range(ns=DEAD)) == 1
 
 
 async def test_a_periodic_one_that_always_fails_goes_on_with_the_next_period(
@@ -331,4 +331,4 @@ async def test_invalid_reminder_arguments_are_refused(harness: FakeCluster, /) -
     await harness.turn("x", wrong)
     with pytest.raises(UsageError, match="must be called in a turn"):
         await harness.a.live["x"].agent.remind("x", after=1)
-    assert harness.a.runtime.group.machine.reminders("x") == []
+    assert harness.a.group.machine.reminders("x") == []
