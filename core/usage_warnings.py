@@ -11,7 +11,7 @@ import sys
 from collections import Counter
 from collections.abc import Hashable
 from enum import Enum
-from typing import Final, cast
+from typing import Final
 
 from quorate.core.errors import UsageError
 
@@ -37,16 +37,6 @@ def warn_once(subject: Hashable, text: str) -> None:
         log.warning("%s (logged once)", text)
 
 
-def warn_of_plain_value(default: object) -> None:
-    """Warn if an untyped read has found a value that cannot behave like its `default`."""
-    if isinstance(default, Enum | Counter) and not isinstance(default, str | int):
-        name = type(cast(object, default)).__name__
-        remedy = (
-            f"pass type={name}" if isinstance(default, Enum) else "pass default={}, and convert"
-        )
-        warn_once(("plain value", name), f"a stored {name} is read as a plain value: {remedy}")
-
-
 def check_untyped_read(value: object, default: object, what: str) -> None:
     """Raise `UsageError` if `value` is the plain form of the type of `default`.
 
@@ -62,7 +52,7 @@ def check_untyped_read(value: object, default: object, what: str) -> None:
         and len(kind) > 1
         and any(member.value == value for member in kind)
     ):
-        remedy = f"pass type={kind.__name__}"
+        remedy = f"pass type={kind.__name__}, or a plain value as the default"
     else:
         return
     raise UsageError(

@@ -323,7 +323,8 @@ class AgentState(PublicApi, TypedKeys):
 
         Raises:
             WrongType: The value does not fit `type`.
-            UsageError: The key or an option is invalid.
+            UsageError: The key or an option is invalid, or `default` is an `Enum` or a `Counter`
+                and the value would be returned in its plain form.
             Unavailable: The value could not be read at the requested level in time.
         """
         if type is not None:

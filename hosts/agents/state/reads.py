@@ -21,7 +21,7 @@ from quorate.core import codec
 from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
-from quorate.core.usage_warnings import warn_of_plain_value
+from quorate.core.usage_warnings import check_untyped_read
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.markers import NO_TURN
 from quorate.hosts.agents.state.progress import Progress
@@ -289,12 +289,13 @@ def with_large_value(machine: Machine, view: View) -> View:
 
 
 def decoded(view: View, default: Any, what: str) -> Any:
-    """Decode the value of a view. Raises `Unreadable`, which names the key."""
+    """Decode the value of a view. Raises `Unreadable` or `UsageError`, which name the key."""
     if view.value is None:
         return default
+    value = codec.read_value(view.value, what)
     if default is not None:
-        warn_of_plain_value(default)
-    return codec.read_value(view.value, what)
+        check_untyped_read(value, default, what)
+    return value
 
 
 # --------------------------------------------------------------------------------------------------
