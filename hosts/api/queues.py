@@ -43,14 +43,10 @@ JOBS, JOB = f"{QUEUE}/jobs", f"{QUEUE}/jobs/{{id}}"
 
 CLIENT_HANDLERS = "queues"
 CLIENT_CALLS = (
-    ClientCall("jobs.take", role="application"),
     ClientCall("jobs.turn", role="application"),
     ClientCall("jobs.announce", role="application"),
     ClientCall("jobs.exchange", writes=True),
-    # A host with this call reads `Take.stage_names`.
     ClientCall("jobs.exchange_named", writes=True, handler="queues:exchange"),
-    ClientCall("jobs.settle", writes=True),
-    # A host with this call supports all verbs.
     ClientCall("jobs.report", writes=True, handler="queues:settle"),
     ClientCall("jobs.ended"),
 )

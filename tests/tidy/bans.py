@@ -63,7 +63,7 @@ def no_matching_of_error_text(source: Source) -> list[Finding]:
         elif isinstance(node, ast.Call) and getattr(node.func, "attr", "") in MATCHING_METHODS:
             operands = [node.func.value, *node.args]
         if any(ast.unparse(one).removesuffix(".lower()") in texts for one in operands):
-            text = "do not match an error's text: catch Unsupported, see core/old_releases.py"
+            text = "do not match an error's text: catch its class, such as Unsupported"
             findings += source.find(node.lineno, text)
     return findings
 

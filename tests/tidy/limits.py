@@ -7,7 +7,7 @@ import ast
 from tests.tidy.source import Finding, Source
 
 LIMIT_WORDS = {"max", "min", "limit", "timeout", "interval", "ttl", "delay", "period", "budget"}
-UNITS = {"ms", "s", "us", "ns", "depth", "percent", "ratio", "factor"}
+UNITS = {"ms", "s", "us", "ns", "depth", "percent", "ratio", "factor", "version"}
 PUBLIC_WORDS = {"timeout", "ttl", "delay", "delay_max", "limit"}
 """Names from the public API, which mean seconds or a number of listed items."""
 

@@ -43,7 +43,7 @@ RANKS = {
     "core/overload_errors": 0.25,
     "core/admission": 0.5,
     "core/link_admission": 0.6,
-    "core/usage_warnings": 0,
+    "core/usage_warnings": 0.1,
     "core/pagination": 0.5,
     "core/prefix_index": 0,
     "core/old_releases": 0.5,

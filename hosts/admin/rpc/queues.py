@@ -63,10 +63,6 @@ def _fitting(jobs: list[View]) -> list[View]:
     return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]
 
 
-async def take(call: Call, queue: str, stage: int, ttl_s: float) -> Any:
-    return await _jobs(call).workers.take_for_other(queue, stage, ttl_s)
-
-
 async def announce(call: Call, process: int, consumers: list[Consumer]) -> None:
     """Replace what the host knows about the client's consumers."""
     for consumer in consumers[:CONSUMERS_MAX]:

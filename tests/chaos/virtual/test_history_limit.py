@@ -26,7 +26,7 @@ async def test_a_lower_limit_shrinks_the_history_of_an_idle_cluster(hosts):
         for _ in range(80):
             await host.kv.put("document", bytes(MIB // 2))
         await host.request("disk.limit_history", bytes=16 * MIB)
-        await asyncio.sleep(10)
+        await asyncio.sleep(40)  # a follower on a slow link needs up to 20 s for the 40 MiB
         (size_bytes,) = history_bytes(cluster)
         assert 15 * MIB < size_bytes < 17 * MIB
         with pytest.raises(quorate.Compacted) as raised:

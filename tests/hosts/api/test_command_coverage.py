@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from quorate.core.errors import Unsupported, UsageError
+from quorate.core.errors import UsageError
 from quorate.core.group.admission import flow_of
 from quorate.core.machine import commands, ops
 from quorate.core.machine.agents import agent_commands as agents
@@ -19,6 +19,7 @@ from quorate.core.machine.jobs import job_commands as jobs
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.request_ids import scope_of
 from quorate.core.machine.txn import Transactions
+from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN
 from quorate.hosts.admin.rpc import group as handlers
 from quorate.hosts.admin.rpc.connection import CALLS
 from quorate.hosts.datadir.data_growth import adds_data
@@ -97,26 +98,21 @@ ROWS = {
     **rows(10, commands.increment("k", 1, ns=NS), **CLIENT_DATA),
 }
 UNLESS_KEY = "; for a write of a key, add it to ops.KEY_WRITES instead"
-CLOSED_VERSION, CLOSED_COMMANDS = 10, 48
+CLOSED_VERSION, CLOSED_COMMANDS = 11, 48
 """The last released command version, and how many commands it has."""
 CODES = {name: code for name, code in vars(ops).items() if type(code) is int and code > 0}
 DOCUMENTED_AS = {"JOBS_RULES": "set_rules", "JOBS_EXPIRE": "expire_takes", "RANGE": "range_"}
 DOCUMENTED_AS["JOB_FINISH"] = "finish_job"
 
 
-def client_may_propose(command, version=commands.COMMAND_VERSION):
+def client_may_propose(command, version=COMMAND_VERSION):
     """Return whether a host lets a client's command into the log of a group of this version."""
-
-    def require(needed):
-        return AsyncMock(side_effect=Unsupported("too early") if version < needed else None)
 
     call = Mock(role="admin")
     group = call.host.runtime.group
     group.propose = AsyncMock()
     group.machine.command_version = version
-    group.may_use = group.versions.may_use = lambda needed: needed <= version
-    group.once.begin = require(commands.REQUESTS_VERSION)
-    group.large.begin = require(commands.LARGE_VERSION)
+    group.read_time_ms = AsyncMock(return_value=1)
     try:
         run_scenario(handlers.propose(call, command))
     except UsageError:
@@ -141,7 +137,7 @@ def gaps(row):
         yield "apply it: _handler_table in core/machine/machine.py"
     if op in _TXN_CHECKS and op not in Transactions(Mock(), Mock(), Mock())._run_by_op:
         yield "apply it in a transaction: core/machine/txn.py"
-    if row.version > commands.COMMAND_VERSION:
+    if row.version > COMMAND_VERSION:
         yield "increase COMMAND_VERSION in core/version.py"
     if adds_data(Mock(), command) != row.charged:
         yield f"adds_data in hosts/datadir/data_growth.py must return {row.charged}{UNLESS_KEY}"
@@ -163,7 +159,7 @@ def gaps(row):
     if NS in example and client_may_propose(commands.txn([], [reserved]) if is_step else reserved):
         yield f"refuse reserved namespaces: {where}"
     # An unknown command stops an older member. An unknown step only fails its transaction.
-    is_newer = row.version > commands.RELEASED_VERSION and not is_step
+    is_newer = row.version > COMMAND_VERSION_MIN and not is_step
     if is_newer and client_may_propose(command, row.version - 1):
         yield f"raise Unsupported below version {row.version}: {where}"
 

@@ -9,9 +9,7 @@ import pytest
 
 import quorate
 from quorate.core.group.guard_and_barrier_rows import BREAKERS
-from quorate.hosts.client import frames
 from quorate.hosts.client.dial import process_name
-from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.health import client_registry, queues
 from tests.hosts.admin.support import command
 from tests.hosts.client.cluster_support import AGAIN, PATIENT, hosts, scenario
@@ -59,7 +57,7 @@ async def test_clients_and_their_workers_are_seen_from_every_host() -> None:
 
 
 @scenario
-async def test_consumers_that_poll_or_announce_nothing_count_as_workers(monkeypatch) -> None:
+async def test_consumers_that_poll_count_as_workers(monkeypatch) -> None:
     monkeypatch.setattr(queues, "UNSERVED_AFTER_S", 0)
     monkeypatch.setattr(client_registry, "RECONNECT_S", 0)
     async with hosts() as cluster:
@@ -69,20 +67,10 @@ async def test_consumers_that_poll_or_announce_nothing_count_as_workers(monkeypa
             await has_workers(a, "cron", ("a", "poll", None))
         await a.request("queues.take", name="http", wait=False)
 
-        monkeypatch.setattr(RemoteJobs, "_on_consumers_changed", lambda _: None)
-        with monkeypatch.context() as patch:
-            patch.setattr(frames, "CLIENT_HEADER", "Unknown")
-            earlier = connect(a)
-        async with earlier:
-            working = asyncio.create_task(earlier.queue("old").work(str))
-            await has_workers(a, "old", ("a", "take", None))
-            working.cancel()
-        await has_workers(a, "old")
-
-        for name in ("cron", "http", "old"):
+        for name in ("cron", "http", "unserved"):
             await a.queue(name).put(1, retry=AGAIN)
         found = await a.survey.queues.unserved(60)
-        assert [one["name"] for one in found] == ["old"]
+        assert [one["name"] for one in found] == ["unserved"]
 
 
 @scenario

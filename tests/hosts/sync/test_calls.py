@@ -201,8 +201,8 @@ def test_a_lost_lock_ends_the_calls_of_its_block(host):
     bridge, inner = host._here()
 
     def take_away():
-        end = lambda: commands.lease_revoke(inner.machine.lock("lost").lease)  # noqa: E731
-        bridge.run(lambda: inner.group.propose(end(), 16, 60))
+        end = lambda: commands.lease_revoke(inner.runtime.group.machine.lock("lost").lease)  # noqa: E731
+        bridge.run(lambda: inner.runtime.group.propose(end(), 16, 60))
 
     with pytest.raises(quorate.LockLost), host.lock("lost", ttl=120) as lock:
         threading.Timer(0.05, take_away).start()
