@@ -60,7 +60,7 @@ class EventIdIndex:
     """The index of event IDs of one log.
 
     A grow-only set lists the positions of all copies outside the strong strand. A register names
-    one of them, and is all that hosts of earlier releases read and write."""
+    one of them, and is the only entry of an event that an early release stored."""
 
     def __init__(self, storage: LogStorage, keys: Keys, strong: StrongStrand) -> None:
         self._storage = storage

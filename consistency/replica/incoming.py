@@ -102,9 +102,9 @@ class UpdateReceiver:
 
     def _on_hello(self, peer: str, parts: dict[str, Any]) -> None:
         heads, vector = vector_from(parts["h"]), vector_from(parts["v"])
-        held = vector_from(parts.get("p", {}))
-        highest = joined(joined(vector, held), vector_from(parts.get("s", {})))
-        members = [str(member) for member in parts.get("m", ())]
+        held = vector_from(parts["p"])
+        highest = joined(joined(vector, held), vector_from(parts["s"]))
+        members = [str(member) for member in parts["m"]]
         actors = self.replica.progress.actors
         for actor in heads:
             if actors.setdefault(actor, peer) != peer:
@@ -113,7 +113,7 @@ class UpdateReceiver:
         self.actor_selector.on_hello(peer, highest, members)
         self.announcements.on_stores(peer, parts["u"], is_hello=True)
         progress = self.replica.progress
-        progress.newest_epoch = max(progress.newest_epoch, int(parts.get("e", 0)))
+        progress.newest_epoch = max(progress.newest_epoch, int(parts["e"]))
         own = {actor: vector.get(actor, 0) for actor in self.replica.identity.own}
         self.replica.outgoing.on_hello(peer, own, held)
         # The acknowledgement may have been lost with the previous connection.

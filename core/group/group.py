@@ -167,10 +167,6 @@ class Group:
         """Return a random ID for a session or a lease."""
         return self.rng.getrandbits(ID_BITS) or 1
 
-    def may_use(self, version: int) -> bool:
-        """Return whether commands of this version may be proposed."""
-        return self.versions.may_use(version)
-
     def bind(self, driver: GroupDriver) -> None:
         """Use `driver` from now on."""
         self._driver = driver

@@ -1,8 +1,7 @@
 """Stores the state of a limit, breaker or barrier as keys ("rows") in the group.
 
-A key is `name NUL part` and a value is `[FORMAT, ...]`. Only commands of the first release are
-used. Hosts never compare their own clocks: a row that must expire is attached to a lease that is
-never renewed.
+A key is `name NUL part` and a value is `[FORMAT, ...]`. Hosts never compare their own clocks: a
+row that must expire is attached to a lease that is never renewed.
 """
 
 from __future__ import annotations

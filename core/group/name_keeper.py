@@ -36,8 +36,7 @@ from quorate.core.machine.records import Registration
 from quorate.core.tasks import cancel_and_wait
 
 HOLDERS: Final = "quorate-holders"
-"""Maps a lease ID to its holder. The namespace is not reserved, because hosts of earlier releases
-would refuse a client's write to it."""
+"""Maps a lease ID to its holder. The namespace is not reserved, because clients write to it."""
 RETRY_S: Final = 0.5
 COMMAND_OVERHEAD_BYTES: Final = 16
 

@@ -6,7 +6,7 @@ Invariants:
 - The token is sent only to the addresses that the program gave, and to the peer addresses that
   those hosts reported. A reported address is never used with less encryption.
 - A host that reaches a majority is preferred to one that does not.
-- A host of another cluster, or of a release before `frames.OLDEST_RELEASE`, is never used.
+- A host of another cluster, or of a release before `PREVIOUS_RELEASE`, is never used.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from quorate.core.errors import (
     QuorateError,
     Unsupported,
 )
-from quorate.core.version import VERSION
+from quorate.core.version import PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket
 from quorate.core.wire.tls import explain_failures
@@ -49,13 +49,13 @@ LEARNED_ADDRESSES_MAX = 64
 REFUSALS = {
     401: "the token is missing or was rejected: get a valid admin token, and pass it as token=",
     403: "it has no admin token, and serves loopback names only",
-    404: f"it is not a quorate host, or runs a release before {frames.OLDEST_RELEASE}",
+    404: f"it is not a quorate host, or runs a release before {PREVIOUS_RELEASE}",
     400: f"it does not speak {frames.PROTOCOL}: use the release that the hosts have",
 }
 
 
 class _HostTooOld(ConfigError):
-    """The host runs a release before `frames.OLDEST_RELEASE`."""
+    """The host runs a release before `PREVIOUS_RELEASE`."""
 
 
 class Address(NamedTuple):
@@ -473,7 +473,7 @@ def _check_release(release: str) -> None:
     if not frames.is_supported(release):
         raise _HostTooOld(
             f"it runs quorate {release or '0.1.0'}, which is too old for a client of {VERSION}: "
-            f"upgrade the hosts to {frames.OLDEST_RELEASE} or later"
+            f"upgrade the hosts to {PREVIOUS_RELEASE} or later"
         )
 
 

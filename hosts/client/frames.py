@@ -12,14 +12,13 @@ from typing import Any, Final, NamedTuple, cast
 
 from quorate.core import codec
 from quorate.core.codec import Malformed
+from quorate.core.version import PREVIOUS_RELEASE
 
 PATH: Final = "/v1/client"
 PROTOCOL: Final = "quorate.1"
 """The WebSocket subprotocol. An incompatible change to frames or calls needs a new one."""
 PROTOCOLS: Final = (f"{PROTOCOL}.large", PROTOCOL)
 """Both mean the same here. Release 0.4.0 sends large bodies only under the first."""
-OLDEST_RELEASE: Final = "0.4.0"
-"""Hosts refuse the clients of earlier releases, and clients refuse their hosts."""
 
 BODY_BYTES_MAX: Final = 33 << 20
 """Room for the largest arguments or result of a call."""
@@ -82,8 +81,8 @@ class Reply(NamedTuple):
 
 
 def is_supported(release: str) -> bool:
-    """Return whether an announced release is `OLDEST_RELEASE` or later. The first announce none."""
-    return _numbers(release) >= _numbers(OLDEST_RELEASE)
+    """Return whether an announced release is `PREVIOUS_RELEASE` or later."""
+    return _numbers(release) >= _numbers(PREVIOUS_RELEASE)
 
 
 def _numbers(release: str) -> list[int]:

@@ -319,7 +319,7 @@ class Worker:
         try:
             await attempt.ended
             if work.done():
-                verdict = _outcome(job, stage, view.get("on", ""), work)
+                verdict = _outcome(job, stage, view["on"], work)
             else:
                 work.cancel()
                 await asyncio.wait([work], timeout=CLEAN_UP_S)
@@ -342,7 +342,7 @@ class Worker:
         # With running threads, the report goes through `Jobs.settle`, which logs it.
         if verdict[0] in ("fail", "give up") and not threads:
             cause = (None if work.cancelled() else work.exception()) or verdict[1]
-            if verdict[0] == "give up" or 0 < view.get("tries", 0) <= job.attempts + 1:
+            if verdict[0] == "give up" or 0 < view["tries"] <= job.attempts + 1:
                 self._last_errors[job.id, job.token] = cause
             else:
                 self._failures.job_failed(self._ref.name, job.id, cause, is_dead=False)

@@ -40,7 +40,7 @@ class Entry(NamedTuple):
     why: str
     at_ms: int
     size_bytes: int = 0
-    """The size of the message. Earlier releases omit it."""
+    """The size of the message. An old row lacks it."""
 
 
 @dataclass(frozen=True)

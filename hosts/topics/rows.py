@@ -84,7 +84,7 @@ class Row(NamedTuple):
     number: int = 0
     """Its number in its strand, if it was published without the group: see `unsequenced.py`."""
     cluster_ms: int = 0
-    """When it was published, in cluster time. Earlier releases store only `at_ms`."""
+    """When it was published, in cluster time. An old row has only `at_ms`."""
 
     @property
     def subjects(self) -> list[str]:

@@ -78,13 +78,3 @@ async def test_agents_and_runs(cluster, _):
         assert await till.charge(Receipt(NOON)) == Receipt(NOON)
         (error,) = await asyncio.gather(till.fail(), return_exceptions=True)
         assert error.args == (NOON,)
-
-
-WRITES = {
-    "key": lambda host, value: host.kv.put("k", value),
-    "store": lambda host, value: host.store("s").put("k", value),
-    "set": lambda host, value: host.store("s").or_set("set").add(value),
-    "job": lambda host, value: host.queue("q").put(value),
-    "topic": lambda host, value: host.topic("t").publish("subject", value),
-    "state": lambda host, value: host.agents.get(Till, "till").keep(value),
-}

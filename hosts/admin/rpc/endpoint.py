@@ -2,7 +2,7 @@
 
 It passes through the same middleware as every operation, and counts towards the connection limit
 for watches. A client that stays silent or sends a malformed frame is disconnected, and its state is
-released. A client of a release before `frames.OLDEST_RELEASE` is refused.
+released. A client of a release before `PREVIOUS_RELEASE` is refused.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.tasks import start_task
-from quorate.core.version import VERSION
+from quorate.core.version import PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import prepare
 from quorate.hosts.admin.audit import TRACE
@@ -136,12 +136,12 @@ def _route_of(request: web.Request) -> list[Any]:
 def _too_old(release: str, host_id: str) -> ConfigError:
     return ConfigError(
         f"a client of quorate {release or '0.1.0':.40} is too old for host {host_id!r}, which runs "
-        f"{VERSION}: upgrade the client to {frames.OLDEST_RELEASE} or later"
+        f"{VERSION}: upgrade the client to {PREVIOUS_RELEASE} or later"
     )
 
 
 async def _refuse_first_call(ws: web.WebSocketResponse, refusal: ConfigError) -> None:
-    """Answer the pulse with which every client begins by `refusal`.
+    """Send `refusal` as the answer to the pulse with which every client begins.
 
     A client shows the text of this error and stops connecting. Of an HTTP error, it would show
     only the status.

@@ -128,15 +128,17 @@ async def test_a_strong_delete_invalidates_a_cached_value_before_and_after_its_c
         assert await cached("late") is None
 
 
-async def test_tombstones_from_before_the_upgrade_are_collected():
-    async with VirtualCluster.local(3, command_version_max=8) as cluster:
+async def test_tombstones_that_are_stored_as_keys_are_collected(monkeypatch):
+    version = "quorate.core.machine.tombstones.TOMBSTONES_VERSION"
+    async with VirtualCluster.local(3) as cluster:
         host = cluster.hosts["a"]
-        for key in KEYS:
-            await host.store("s").put(key, 1)
-            await host.store("s").delete(key, consistency="strong")
-        await asyncio.sleep(10)
-        assert len(host.runtime.group.machine.kv_range(ns="s:s")) == len(KEYS)
-        await host.request("cluster.finalize_upgrade")
+        with monkeypatch.context() as patch:
+            patch.setattr(version, 1000)  # the state machine writes them as 0.1.0 did
+            for key in KEYS:
+                await host.store("s").put(key, 1)
+                await host.store("s").delete(key, consistency="strong")
+            await asyncio.sleep(0.5)
+            assert len(host.runtime.group.machine.kv_range(ns="s:s")) == len(KEYS)
         await asyncio.sleep(COLLECTED_S)
         assert not host.runtime.group.machine.kv_range(ns="s:s")
         assert (await visible(cluster), tombstone_count(cluster)) == (set(), 0)

@@ -151,3 +151,12 @@ async def test_a_refused_put_leaves_the_turn_as_it_was():
         HANDLES["other"] = host.queue("q")
         await host.agents.get("shop").misuse()
         assert await listed(host) == ["kept"]
+
+
+async def test_an_anonymous_agent_cannot_commit_a_job():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        shop = await host.agents.spawn(Shop)
+        with pytest.raises(quorate.UsageError, match="give the agent a name"):
+            await shop.order(["refused"])
+        assert (await host.queue("q").describe())["put_total"] == 0

@@ -6,6 +6,8 @@ import pytest
 
 import quorate
 from quorate import Then, put
+from quorate.core import codec
+from quorate.core.machine import commands
 from quorate.core.machine.limits import EXPIRED_KEYS_MAX
 from tests.core.group.coordination.support import on_three
 from tests.hosts.agents.runs.hosts import pause
@@ -22,6 +24,25 @@ async def test_a_key_outlives_its_writer_and_ends_by_itself(cluster, a, b):
     assert await a.kv.increment("k") == 2
     await pause(8)
     assert [row.key for row in await a.kv.range()] == ["kept"]
+
+
+@on_three
+async def test_a_ttl_that_is_stored_as_a_lease_still_ends_its_key(cluster, a, b):
+    """Before cluster time, each key with a TTL had a lease of its own, which nobody renewed."""
+    keys = ("extended", "incremented", "permanent", "untouched", "updated")
+    for lease, key in enumerate(keys, start=1000):
+        await a.runtime.group.propose(commands.lease_grant(20_000, lease), 32, 5)
+        await a.runtime.group.propose(commands.put(key, codec.encode_value(1), lease), 32, 5)
+    await b.kv.put("extended", 2, ttl=60)
+    await b.kv.increment("incremented", ttl=60)
+    await b.kv.put("permanent", 2)
+    await b.kv.update("updated", lambda number: number + 1, ttl=60)
+    await pause(15)
+    assert [row.value for row in await a.kv.range()] == [2, 2, 2, 1, 2]
+    await pause(15)
+    assert [row.key for row in await a.kv.range()] == ["extended", "permanent"]
+    await pause(35)
+    assert [row.key for row in await a.kv.range()] == ["permanent"]
 
 
 @on_three
