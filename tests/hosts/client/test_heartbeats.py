@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -68,8 +69,10 @@ async def linked(
     host: Any = FakeHost()
     dialler = Dialler("127.0.0.1:1", None, None, silence_s, False)
     dialler.group = "g"
+    dialler.replace_if_lost = AsyncMock(return_value=None)  # there is no other host
     link, connection = ClusterLink(dialler, 60), Connection(Address("a", 1, False), host)
     connection.serves = True
+    connection.calls = frozenset(("pulse", "ready"))
     link._become_connected(connection)
     link.spawn(host.beat())
     try:
@@ -78,7 +81,7 @@ async def linked(
         await link.close()
 
 
-@pytest.mark.parametrize("beats", [True, False], ids=["new host", "released host"])
+@pytest.mark.parametrize("beats", [True, False], ids=["heartbeats", "no heartbeats"])
 @pytest.mark.runner(run=run_virtual)
 async def test_an_idle_client_sends_few_pulses(beats: bool) -> None:
     assert endpoint.SILENT_S > 3 * IDLE_PULSE_S

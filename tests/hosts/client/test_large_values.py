@@ -1,18 +1,14 @@
-"""Large values through a client, the sync API and HTTP, from a released client, and in backups."""
+"""Large values through a client, the sync API and HTTP, and in backups."""
 
 import asyncio
 import base64
-import os
 import shutil
-import subprocess
-import sys
 
 import aiohttp
 import pytest
 
 import quorate
 import quorate.sync
-from quorate.bench.tools.commits import export
 from quorate.core.group import large_values
 from quorate.hosts.deploy_check.backup_runs import snapshot_of
 from tests.core.group.coordination.support import big, use_every_call
@@ -22,21 +18,6 @@ from tests.scenarios import FAST
 pytestmark = pytest.mark.processes
 
 VALUE = big(1, 1_200_000)
-RELEASED_CLIENT = """
-import asyncio, sys, quorate
-
-async def main():
-    async with quorate.connect(sys.argv[1], timeout=60) as client:
-        for call in (client.kv.get("k"), client.kv.update("k", str)):
-            try:
-                await call
-            except quorate.Unreadable as error:
-                assert "another version wrote it" in str(error)
-            else:
-                raise AssertionError("a reference was taken for a value")
-
-asyncio.run(main())
-"""
 
 
 @pytest.fixture
@@ -94,22 +75,6 @@ async def test_the_sync_api_and_http():
                 body = await answer.json()
             assert [row["value"]["$bytes"] == shown for row in body["records"]] == [True] * count
             assert body.get("more") is more
-
-
-@scenario
-async def test_a_released_client_cannot_read_a_large_value(tmp_path):
-    try:
-        export("c28c9a2", tmp_path)
-    except subprocess.CalledProcessError:
-        pytest.skip("commit c28c9a2 is not in this clone")
-    async with hosts() as cluster:
-        await cluster.hosts["a"].kv.put("k", VALUE)
-        child = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", RELEASED_CLIENT, cluster.hosts["a"].admin_address),
-            cwd=tmp_path,
-            env={**os.environ, "PYTHONPATH": str(tmp_path)},
-        )
-        assert await child.wait() == 0
 
 
 @scenario

@@ -8,9 +8,7 @@ import pytest
 import quorate
 import quorate.sync
 from quorate import Compacted, LockLost, StaleReplica
-from quorate.hosts.admin.rpc import connection
 from quorate.hosts.client.connection import ClusterLink
-from quorate.hosts.client.dial import Dialler
 from tests.hosts.client.cluster_support import PATIENT, scenario, until
 from tests.hosts.client.support import site_of
 
@@ -113,28 +111,6 @@ async def test_injected_bug_a_client_that_ignores_the_group_keeps_its_lease(tmp_
         await site.strike()
         await client.ready(60)
         assert not lease.lost
-
-
-@pytest.mark.parametrize("released", ["client", "host"])
-@scenario
-async def test_released_clients_and_hosts_reload_after_a_restore(tmp_path, monkeypatch, released):
-    async def ask_nothing(self, found, revision): ...
-
-    if released == "client":
-        monkeypatch.setattr(Dialler, "_identify", ask_nothing)
-    else:
-        monkeypatch.delitem(connection.CALLS, "group.identity")
-    async with (
-        site_of(tmp_path, "restore") as site,
-        quorate.connect(site.admin, **PATIENT) as client,
-    ):
-        await site.checkpoint()
-        await write_what_is_lost(site)
-        flags = await client.kv.follow("flags/")
-        await site.strike()
-        await site.host.kv.put("flags/new", True)
-        await until(lambda: flags.copy() == {"flags/new": True})
-        flags.close()
 
 
 @scenario

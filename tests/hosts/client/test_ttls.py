@@ -1,17 +1,12 @@
-"""Key TTLs through a client, HTTP and the command line, from a released client, and in backups."""
+"""Key TTLs through a client, HTTP and the command line, and in backups."""
 
 import asyncio
-import os
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 import quorate
-from quorate.bench.tools.commits import export
-from quorate.hosts.admin.rpc import connection
 from quorate.hosts.cli.main import main
 from tests.hosts.client.cluster_support import connected, scenario, until
 from tests.inspection import kv_deadline_ms
@@ -20,22 +15,6 @@ from tests.scenarios import FAST
 pytestmark = pytest.mark.processes
 
 YEAR_S = 365 * 24 * 3600
-RELEASED_CLIENT = """
-import asyncio, sys, quorate
-from quorate.core.machine import ops
-
-async def main():
-    assert not hasattr(ops, "TICK")
-    async with quorate.connect(sys.argv[1], timeout=60) as client:
-        watch = client.kv.watch("k", from_revision=1)
-        assert await client.kv.get("k") == (await anext(watch)).value == 1
-        await client.kv.update("k", lambda number: number + 1)
-        assert await client.kv.increment("k", request_id="r") == 3
-        assert [row.value for row in await client.kv.range()] == [3]
-        await client.kv.put("leased", 1, ttl=0.5)
-
-asyncio.run(main())
-"""
 
 
 def years_left(host, key):
@@ -62,36 +41,6 @@ async def test_a_ttl_counts_from_the_time_of_the_host():
         for bad in ("0", "nan", "1e99"):
             assert await asyncio.to_thread(main, [*command, "bad", "1", "--ttl", bad]) != 0
         assert [years_left(host, row.key) for row in await client.kv.range()] == [1] * 6
-
-
-@scenario
-async def test_a_client_of_a_released_host_puts_the_ttl_on_a_lease(monkeypatch):
-    monkeypatch.delitem(connection.CALLS, "group.time")
-    async with connected() as (host, client):
-        await client.kv.put("k", 1, ttl=60)
-        assert (
-            host.runtime.group.machine.lease((await client.kv.get_record("k")).lease).ttl_ms
-            == 60_000
-        )
-
-
-@scenario
-async def test_a_released_client_keeps_the_ttl_of_a_key_that_it_updates(tmp_path):
-    try:
-        export("c28c9a2", tmp_path)
-    except subprocess.CalledProcessError:
-        pytest.skip("commit c28c9a2 is not in this clone")
-    async with connected() as (host, _):
-        await host.kv.put("k", 1, ttl=YEAR_S)
-        deadline_ms = kv_deadline_ms(host.runtime.group.machine, "k")
-        child = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", RELEASED_CLIENT, host.admin_address),
-            cwd=tmp_path,
-            env={**os.environ, "PYTHONPATH": str(tmp_path)},
-        )
-        assert await child.wait() == 0
-        assert kv_deadline_ms(host.runtime.group.machine, "k") == deadline_ms
-        await until(lambda: host.runtime.group.machine.kv_get("leased") is None)
 
 
 @pytest.mark.parametrize("way", ["restore", "recover"])

@@ -125,6 +125,6 @@ async def test_the_figures_of_many_queues_are_read_and_rendered_in_pages(monkeyp
             assert len(await mine.figures()) == 7
             queues = (await mine.gather_for(host.statistics))["agents"]["queues"]
         assert max(call.args[2] for call in read.call_args_list) == 2 and len(queues) == 5
-        paged = (await metrics._queue_exposition(queues, "a", "all")).splitlines()
-        whole = exposition(host, names="all").splitlines()
+        paged = (await metrics._queue_exposition(queues, "a")).splitlines()
+        whole = exposition(host).splitlines()
         assert paged == [line for line in whole if b"quorate_agents_queues_" in line]
