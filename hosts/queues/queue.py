@@ -612,7 +612,7 @@ async def take_for_http(
     ttl_s = _take_ttl_s(ttl)
     if not wait and not (await queue.describe())["depth"]:
         return None
-    view = await ref.jobs.workers.take_for_other(ref.name, 0, ttl_s, confirm=confirm, wait=wait)
+    view = await ref.jobs.workers.take_for_other(ref.name, ttl_s, confirm=confirm, wait=wait)
     if view is not None and is_reference(view["data"]):
         view = await _load_taken(ref, view)
     return None if view is None else Job[V](ref, view).taken_with(view["token"])

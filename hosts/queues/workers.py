@@ -259,11 +259,11 @@ class Workers:
         return None
 
     async def take_for_other(
-        self, queue: str, stage: int, ttl_s: float, *, confirm: bool = False, wait: bool = True
+        self, queue: str, ttl_s: float, *, confirm: bool, wait: bool
     ) -> View | None:
         """Take a job for a process that asks over HTTP."""
         confirm_mode = job_commands.CONFIRM_ALL if confirm else job_commands.CONFIRM_NONE
-        queue, terms = checks.name(queue), self.terms(checks.stage(stage), ttl_s, confirm_mode)
+        queue, terms = checks.name(queue), self.terms(0, ttl_s, confirm_mode)
         return await (self.fetcher(queue, terms).next() if wait else self.take_now(queue, terms))
 
     async def exchange(

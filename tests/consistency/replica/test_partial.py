@@ -92,8 +92,9 @@ def test_updates_of_an_unknown_actor_are_refused() -> None:
     assert town["a"].get("k") is None
     assert town["a"].replica.statistics()["incoming"]["unknown"] == 1
     stranger = town["c"].replica.actor
+    hello = message("hello", h={stranger: 1}, v={}, p={}, s={}, m=[], r=True)
     with pytest.raises(UsageError, match="claims to be actor"):
-        town["a"].replica.on_message("b", message("hello", h={stranger: 1}, v={}, r=True))
+        town["a"].replica.on_message("b", hello)
 
 
 def test_wrong_use_is_a_clear_error() -> None:

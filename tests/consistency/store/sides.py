@@ -39,7 +39,7 @@ async def rejoin(cluster):
 
 def key_owned(cluster, *, by="", not_by="", prefix="k"):
     """Return a key of the store "s" that the hosts `by` own and the hosts `not_by` do not."""
-    replica = next(iter(cluster.hosts.values())).stores.replica
+    replica = next(iter(cluster.hosts.values())).runtime.stores.replica
     for number in range(1000):
         owners = set(replica.owners("s", f"{prefix}{number}"))
         if owners >= set(by) and owners.isdisjoint(not_by):

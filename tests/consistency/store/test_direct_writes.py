@@ -97,7 +97,7 @@ async def test_a_snapshot_may_bring_the_first_strong_record_and_a_new_store() ->
         with patch.object(a.runtime.stores, "on_applied"):
             await plane.strong.put("s", "k", b"\x01", timeout_s=5)
             definition = {"resolver": "lww", "replicas": 1}
-            await KV(a.runtime.stores._host.runtime.group, "quorate").put("store/new", definition)
+            await KV(a.runtime.group, "quorate").put("store/new", definition)
         with patch.object(Machine, "entry_events", []):
             a.runtime.stores.on_applied(is_snapshot=True)
         await pass_time(a, 1)

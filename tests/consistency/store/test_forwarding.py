@@ -52,7 +52,9 @@ async def test_a_host_forwards_calls_to_the_owner_of_a_key() -> None:
         own = owners(a, "s", key)
         receipt = await stores["a"].put(key, 1)
         assert set(receipt.replicas) <= set(own)
-        assert receipt.version.actor == cluster.hosts[receipt.replicas[0]].stores.replica.actor
+        assert (
+            receipt.version.actor == cluster.hosts[receipt.replicas[0]].runtime.stores.replica.actor
+        )
         assert await stores["a"].get(key, session=a.session(receipt.token)) == 1
         entry = await stores["a"].get_entry(key)
         assert entry.host in own

@@ -9,6 +9,7 @@ import pytest
 
 from quorate import NotCommitted, Refused
 from quorate.consistency.strong_plane import ABSENT, StrongPlane
+from quorate.core.machine.ops import NO_VALUE
 from quorate.core.machine.results import failed
 from tests.consistency.store.conftest import StoreCluster
 
@@ -79,8 +80,7 @@ async def test_version_zero_means_that_there_is_nothing(harness: StoreCluster) -
     strong, name = plane_of(harness)
 
     async def create(value, floor):
-        version = await strong.expected_version(name, "k", 0, 5)
-        return await strong.put(name, "k", value, version=version, floor=floor, timeout_s=5)
+        return await strong.put(name, "k", value, version=NO_VALUE, floor=floor, timeout_s=5)
 
     first = await create(b"1", floor=0)
     assert first.version == 1

@@ -326,7 +326,8 @@ async def test_a_queue_that_does_not_advance_times_out(cluster, a, b, c):
     assert isinstance(errors[0], quorate.Unavailable)
     assert {type(error) for error in errors} == {type(errors[0])}
     assert cluster.world.now - began < 1.1 * b.runtime.group.seconds(None)
-    await pause(0.1)
+    # The queue may have begun a pause just before its last caller left.
+    await pause(b.runtime.group.seconds(None) / shared_updates.PAUSES_PER_TIMEOUT + 0.1)
     assert not b.runtime.group.waiting_updates
 
 
