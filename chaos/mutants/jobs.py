@@ -17,7 +17,7 @@ from quorate.core.machine.results import Result
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.worker_messages import PutOptions, View
-from quorate.hosts.queues.writes import Running, Writes
+from quorate.hosts.queues.writes import Running
 from quorate.hosts.runtime import runtime
 
 
@@ -50,7 +50,7 @@ class UnconfirmedPuts(Jobs):
 class DisabledExpiry(maintenance.TakeExpiry):
     """A job is never taken back from a dead worker."""
 
-    def run_out(self, writes: Writes) -> list[Running]:
+    def run_out(self) -> list[Running]:
         return []
 
 
