@@ -60,7 +60,7 @@ def test_a_programs_own_module_named_mock_sees_the_public_members(tmp_path):
 
 
 def test_a_mock_of_a_class_keeps_the_internal_members():
-    assert create_autospec(quorate.Host).wait_until
+    assert create_autospec(quorate.Cluster).prepare
     assert Mock(spec=quorate.Cluster.local(1)).prepare
 
 

@@ -123,10 +123,11 @@ def test_a_lock_that_is_held_briefly_is_lost_too(usage_log):
                     await asyncio.sleep(0.1)
             await asyncio.sleep(0.3)
 
-    with simulated("leases") as run:
-        run.on_start(hold)
-        run.run(asyncio.sleep(15))  # the block ends in the first moment after a pause
-        assert "lock 'export' was lost" in usage_log()[0]
+    for seed in range(4):  # not every seed pauses a holder inside its block
+        with simulated("leases", seed=seed) as run:
+            run.on_start(hold)
+            run.run(asyncio.sleep(15))  # the block ends in the first moment after a pause
+    assert "lock 'export' was lost" in usage_log()[0]
 
 
 def test_unloads_alone_discard_attributes_and_replay_runs():
