@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import ClusterAtCapacity
+from quorate.core.group.time_keeper import IDLE_TICK_MS
 from quorate.core.machine import commands
 from quorate.hosts.agents.placement.failover import BACKOFF_MAX_S, JOIN_GRACE_S
 from tests.hosts.agents.placement.fake_cluster import PlacementCluster, run_on_fakes
@@ -109,7 +110,7 @@ async def test_nothing_is_done_while_all_is_well(harness: PlacementCluster, /) -
     await harness.pass_time(2)
     entries = len(harness.mini.log)
     assert await passes_within(harness, 120) == 0
-    assert len(harness.mini.log) == entries
+    assert len(harness.mini.log) == entries + 120_000 // IDLE_TICK_MS, "only the time is recorded"
 
 
 # --- starts that wait -----------------------------------------------------------------------------

@@ -480,15 +480,15 @@ async def test_after_a_retry_only_other_content_is_sent_again():
         assert await depth(host) == 9
 
 
-async def test_an_anonymous_agent_puts_its_job_at_once_and_warns():
+async def test_an_anonymous_agent_cannot_put_a_job_exactly_once():
     class Clerk(quorate.Agent):
         async def put(self):
             await self.agents.queue("jobs").put("x", delivery="exactly_once")
 
     async with VirtualCluster.local(1) as cluster:
-        with pytest.warns(UserWarning, match="anonymous"):
+        with pytest.raises(quorate.UsageError, match="anonymous"):
             await (await cluster.hosts["a"].agents.spawn(Clerk)).put()
-        assert await depth(cluster.hosts["a"]) == 1
+        assert await depth(cluster.hosts["a"]) == 0
 
 
 # --- injected bugs --------------------------------------------------------------------------------
