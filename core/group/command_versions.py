@@ -23,12 +23,14 @@ from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
+from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 
 RELEASE: Final = "release"
 COMMANDS: Final = "commands"
 COMMANDS_MAX: Final = "commands_max"
 """The handshake fields: a host's release, its newest command version and its `limit`."""
+ANNOUNCEMENT: Final[PeerMetadata] = {RELEASE: VERSION, COMMANDS: COMMAND_VERSION}
 
 NAMESPACE: Final = "quorate"
 POSTPONED_KEY: Final = "postponed"
@@ -61,8 +63,10 @@ class CommandVersions:
     Attributes:
         limit: The newest version that this host lets the group switch to by itself, or None.
         peers: Returns the IDs of the other members, except initial hosts that have never arrived.
-        is_up: Returns whether a peer is connected.
         about: Returns the latest handshake fields of a peer.
+        runs_previous: Returns whether a peer is connected and runs `PREVIOUS_RELEASE`.
+        is_raise_postponed: Whether this host, as the leader, found that it may not raise the state
+            to the floor.
         rejected: The hosts whose release cannot apply this group's log, each with the reason.
         on_rejected: Called when a host is added to `rejected`.
         switched: Notified when this host learns of a switch, and when it stops.
@@ -73,8 +77,9 @@ class CommandVersions:
         self._batch_version = COMMAND_VERSION_MIN
         self.limit: int | None = None
         self.peers: Callable[[], Sequence[str]] = tuple[str, ...]
-        self.is_up: Callable[[str], bool] = lambda peer: False
         self.about: Callable[[str], PeerMetadata] = lambda peer: {}
+        self.runs_previous: Callable[[str], bool] = lambda peer: False
+        self.is_raise_postponed = False
         self.rejected: dict[str, str] = {}
         self.on_rejected: Callable[[], object] = tuple[str, ...]
         self.switched = AppliedSignal(asyncio.Future)
@@ -84,7 +89,7 @@ class CommandVersions:
     def announcement(self) -> PeerMetadata:
         """Return this host's handshake fields."""
         limit = {} if self.limit is None else {COMMANDS_MAX: self.limit}
-        return {RELEASE: VERSION, COMMANDS: COMMAND_VERSION, **limit}
+        return {**ANNOUNCEMENT, **limit}
 
     def release_of(self, host: str) -> str | None:
         """Return a member's release, or None if it has announced nothing to this process."""
@@ -96,10 +101,6 @@ class CommandVersions:
         about = self._about(host)
         return _supported(about) if about else None
 
-    def runs_previous(self, peer: str) -> bool:
-        """Return whether a peer is connected, and runs `PREVIOUS_RELEASE`."""
-        return self.is_up(peer) and self.release_of(peer) == PREVIOUS_RELEASE
-
     def _about(self, host: str) -> PeerMetadata:
         return self.announcement() if host == self._group.host_id else self.about(host)
 
@@ -107,23 +108,16 @@ class CommandVersions:
         """Return why the connection of a host that announces `about` is rejected, or ""."""
         self.rejected.pop(peer, None)
         version = self._group.machine.command_version
-        supported = about.get(COMMANDS)
-        if type(supported) is not int or supported < COMMAND_VERSION_MIN:
-            reason = (
-                f"host {peer} runs a release before {PREVIOUS_RELEASE}, which cannot work with "
-                f"quorate {VERSION}: upgrade the whole cluster to {PREVIOUS_RELEASE} first, or "
-                f"stop all hosts and start them on {VERSION}"
-            )
-        elif supported < version:
+        reason = why_too_old(peer, about)
+        if not reason and _supported(about) < version:
             reason = (
                 f"the log of this group has commands of version {version}, but the release of host "
-                f"{peer} supports only {supported}: install the release of the other hosts there, "
-                "and restart it"
+                f"{peer} supports only {_supported(about)}: install the release of the other hosts "
+                "there, and restart it"
             )
-        else:
-            return ""
-        self.rejected[peer] = reason
-        self.on_rejected()
+        if reason:
+            self.rejected[peer] = reason
+            self.on_rejected()
         return reason
 
     # --- switching --------------------------------------------------------------------------------
@@ -227,6 +221,23 @@ class CommandVersions:
         """Encode a batch that this host proposes."""
         version = max(self._batch_version, self._group.machine.command_version)
         return commands.encode_batch(session, ack_low, batch, version)
+
+
+def why_too_old(peer: str, about: PeerMetadata) -> str:
+    """Return why a host that announces `about` is below the floor, or "" if it is not."""
+    supported = about.get(COMMANDS)
+    if type(supported) is int and supported >= COMMAND_VERSION_MIN:
+        return ""
+    return (
+        f"host {peer} runs a release before {PREVIOUS_RELEASE}, which cannot work with quorate "
+        f"{VERSION}: upgrade the whole cluster to {PREVIOUS_RELEASE} first, or stop all hosts and "
+        f"start them on {VERSION}"
+    )
+
+
+def runs_previous(mesh: Links, peer: str) -> bool:
+    """Return whether a peer is connected and runs `PREVIOUS_RELEASE`."""
+    return mesh.is_up(peer) and mesh.about(peer).get(RELEASE) == PREVIOUS_RELEASE
 
 
 def _supported(about: PeerMetadata) -> int:

@@ -24,6 +24,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.rpc import Reply
 from quorate.core.machine import commands, results
 from quorate.core.machine.timekeeping import TimeRecord
+from quorate.core.version import COMMAND_VERSION_MIN
 
 # --------------------------------------------------------------------------------------------------
 # Decides what the voters' wall clocks say together, and how long the cluster was down.
@@ -306,6 +307,9 @@ class TimeKeeper:
     def _tick(self, era: int, ms: int, offset_ms: int | None) -> None:
         group = self._group
         version = group.versions.next_version()
+        if not version and group.machine.command_version < COMMAND_VERSION_MIN:
+            group.versions.is_raise_postponed = True  # any batch would prevent the rollback
+            return
         group.versions.use(version)
         command = commands.tick(self._term, era, ms, offset_ms, version)
         try:

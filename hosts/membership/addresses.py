@@ -57,6 +57,15 @@ def was_removed(journal: Journal, peer: str, about: PeerMetadata) -> bool:
     return is_same_group and is_absent and not was_added_since(journal, about)
 
 
+def peer_addresses(host_id: str, configuration: Configuration) -> dict[str, str | None]:
+    """Return where to dial each other member, or None for a member whose address is invalid."""
+    return {
+        member.id: _usable(member.id, _on_this_machine(member.address))
+        for member in configuration.members
+        if member.id != host_id
+    }
+
+
 def is_local(address: str) -> bool:
     """Return whether the address is loopback or a wildcard, which other machines cannot dial."""
     host, _port = addresses.parse(address)
@@ -194,11 +203,7 @@ class PeerBook:
 
     def follow(self, configuration: Configuration) -> None:
         """Dial the current members, and drop former members after `LINGER_S`."""
-        members = {
-            member.id: _usable(member.id, _on_this_machine(member.address))
-            for member in configuration.members
-            if member.id != self._host_id
-        }
+        members = peer_addresses(self._host_id, configuration)
         gone = self._members.keys() - members.keys()
         self._members = members
         self._joined = True

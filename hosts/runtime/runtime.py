@@ -9,6 +9,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Any, cast
 
 from quorate.consistency.cache.caches import Caches
@@ -16,6 +17,7 @@ from quorate.core.clock import NO_TIMER, Clock, Scheduler, SystemClock
 from quorate.core.errors import InvariantBroken, QuorateError, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.claims import Claims
+from quorate.core.group.command_versions import runs_previous
 from quorate.core.group.divergence import DIGEST, DigestExchange
 from quorate.core.group.group import Group
 from quorate.core.group.guards.guards import Guards
@@ -67,6 +69,7 @@ from quorate.hosts.partition.view import PartitionEvent
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.runtime.dependencies import HostDependencies, Waker
+from quorate.hosts.runtime.upgrade_check import check_until_raised
 from quorate.hosts.runtime.wiring import (
     UPDATES_LANE,
     URGENT_REQUESTS,
@@ -150,7 +153,7 @@ class Runtime(Hooks):
         self.group.is_paused = is_paused(self.group.machine)
         versions = self.group.versions
         versions.peers, versions.about = self._arrived_peers, self.mesh.about
-        versions.is_up = self.mesh.is_up
+        versions.runs_previous = partial(runs_previous, self.mesh)
         if settings.command_version_max is not None:
             versions.postpone(settings.command_version_max)
         self._tasks = TaskSet(self.own_loop, "runtime")
@@ -326,6 +329,7 @@ class Runtime(Hooks):
         self._waker = self.dependencies.make_waking(self.loop, self._on_woke)
         self.digests.start()
         self.request_keeper.start()
+        self._tasks.spawn(check_until_raised(self.group, self.mesh, self._on_fatal))
         if settings.command_version_max is not None:
             self._tasks.spawn(self.group.versions.store_postponement())
         self.driver.node.leadership.rtt_s = self.mesh.rtt
@@ -614,7 +618,7 @@ class Runtime(Hooks):
         """Tell the other hosts that this one stops on purpose, so that they do not warn of it."""
         peers = [peer for peer in self._members_to_compare()[0] if self.relay.is_up(peer)]
         notices = (self.group.requests.ask(peer, STOPPING, [], timeout_s) for peer in peers)
-        await asyncio.gather(*notices, return_exceptions=True)  # earlier releases refuse it
+        await asyncio.gather(*notices, return_exceptions=True)
 
     def _on_peer_stopping(self, peer: str, args: list[Any], reply: Reply) -> None:
         self.reporter.on_peer_stopping(peer)
