@@ -24,7 +24,7 @@ from quorate.core.machine.agents.bindings import AgentBindings
 from quorate.core.machine.agents.commit import AgentCommit
 from quorate.core.machine.agents.ownership import AgentDeaths, AgentLinks, AgentOwners
 from quorate.core.machine.checks import CHECKS, plain_puts
-from quorate.core.machine.commands import JOBS_VERSION, decode_batch
+from quorate.core.machine.commands import decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.jobs.jobs import JobApplier
@@ -95,8 +95,6 @@ class Machine(MachineReads):
             )
         self.applied_index: int = meta.get("applied_index", 0)
         self.applied_term: int = meta.get("applied_term", 0)
-        self.opened_version: int = meta.get("command_version", 0)
-        """The command version of the loaded state, or 0. Before 0.2.0, that of its release."""
         self._applying = False
         self._saved_index = self.applied_index
         self._malformed_batches = 0
@@ -363,13 +361,6 @@ class Machine(MachineReads):
         self._job_table.adopt_old_jobs()
         # If only some hosts were rolled back, their version differs, and so will their digest.
         return [*result, before]
-
-    @property
-    def is_damaged(self) -> bool:
-        """Whether c28c9a2 has run on this state after the switch to the commands for jobs."""
-        old = self._job_table.old
-        has_lost_version = self._time.log_version < JOBS_VERSION
-        return old.is_frozen and (has_lost_version or (not old.may_remain and old.exist()))
 
     # --- sessions as commands ---------------------------------------------------------------------
 

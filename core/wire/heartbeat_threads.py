@@ -21,9 +21,5 @@ IS_ONE: Final = 2
 LISTENS: Final[PeerMetadata] = {KEY: KNOWS}
 
 
-def knows_heartbeat_threads(about: PeerMetadata) -> bool:
-    return about.get(KEY) == KNOWS
-
-
 def is_heartbeat_thread(about: PeerMetadata) -> bool:
     return about.get(KEY) == IS_ONE

@@ -37,7 +37,7 @@ class WireLimits:
     frame_bytes_max: int = 128 * KIB
     handshake_frame_bytes_max: int = 4 * KIB
     message_bytes_max: int = 33 * MIB
-    """Room for the largest call of an agent. Hosts of earlier releases accept 16 MiB."""
+    """Room for the largest call of an agent."""
     reassembly_bytes_max: int = 65 * MIB
     reassembly_messages_max: int = len(Lane)
 

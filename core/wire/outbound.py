@@ -260,10 +260,6 @@ async def who_is_at(address: str, shared: MeshState) -> str:
         if question.transport is not None:
             question.transport.abort()
     code, text = question.answer
-    if code == Code.WRONG_HOST:
-        raise OSError(
-            "its release does not support discovery by DNS name: give its id and address in peers"
-        )
     if code != Code.HERE_IS:
         raise OSError(text)
     return text

@@ -1,6 +1,6 @@
 """Validates `about`, the small map of metadata that a host sends in the handshake.
 
-This module checks only its shape and size. Older releases send none, which reads as an empty map.
+This module checks only its shape and size.
 """
 
 from __future__ import annotations
@@ -13,9 +13,7 @@ from quorate.core import codec
 ENTRIES_MAX: Final = 16
 TEXT_CHARS_MAX: Final = 255
 BYTES_MAX: Final = 768
-"""The encoded size limit. With three IDs of full length, it fits older releases' handshake
-frames.
-"""
+"""The encoded size limit. With three IDs of full length, it fits a handshake frame."""
 
 PeerMetadata = Mapping[str, str | int]
 

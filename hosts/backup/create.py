@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from quorate.consistency.ring.placement import PARTITIONS
 from quorate.consistency.store.purge import purge_strong
 from quorate.core import codec
-from quorate.core.errors import QuorateError, Timeout, Unavailable, UsageError
+from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.group.kv import KV
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import META, TABLES
@@ -172,18 +172,17 @@ class BackupJob:
         held = await self._everywhere(
             reached, lambda host: self._ask(host, handler.HOLD, [seconds], seconds + 1)
         )
-        if not all(answer is True or isinstance(answer, UsageError) for answer in held.values()):
+        if not all(answer is True for answer in held.values()):
             return False
         self._asked = asked
         # A key's owner may be cut off from a member that accepted an update for it, even though
-        # this host reaches both. A host of an earlier release answers None.
+        # this host reaches both.
         for unreachable in await self._from_all(asked, handler.COPY):
-            self.missing = tuple(sorted({*self.missing, *(unreachable or ())}))
+            self.missing = tuple(sorted({*self.missing, *unreachable}))
         await self._group.reads.wait_read_point(self._left())
         self._copy = await self._runtime.backups.copies.group(f"{self._number:x}")
-        holding = [host for host, answer in held.items() if answer is True]
         released = await self._everywhere(
-            holding, lambda host: self._ask(host, handler.RELEASE, [])
+            reached, lambda host: self._ask(host, handler.RELEASE, [])
         )
         self._runtime.stores.refresh()
         self._replica_counts = self._replicas()
@@ -327,7 +326,8 @@ class BackupJob:
         gathered: list[Any] = []
         size_bytes = 0
         for partition, host in enumerate(self._homes[replicas]):
-            start = b"" if self._may_have_keys(host, store, partition) else None
+            # An empty partition needs no round trip.
+            start = b"" if partition in self._about[host][4].get(store, b"") else None
             while start is not None:
                 rows, start = await self._piece(host, handler.STATES, [store, partition, start])
                 gathered += rows
@@ -337,11 +337,6 @@ class BackupJob:
                     gathered, size_bytes = [], 0
         if gathered:
             yield gathered
-
-    def _may_have_keys(self, host: str, store: str, partition: int) -> bool:
-        """Saves a round trip for each empty partition. An earlier release does not report them."""
-        about = self._about[host]
-        return len(about) < 5 or partition in about[4].get(store, b"")
 
     async def _piece(self, host: str, method: str, args: list[Any]) -> Any:
         found = await self._persist(host, method, args)

@@ -1,7 +1,7 @@
 """Handles the requests of a host that is making a backup (see `create.py`).
 
 This host briefly pauses agent turns, copies its stores, and serves that copy in chunks. Pauses and
-copies expire if the requests stop. A host of an earlier release answers with a harmless error.
+copies expire if the requests stop.
 
     backup.prepare [number, seconds]: catch up with the other hosts, to shorten the pause
     backup.hold [number, seconds] -> whether no agent turn is partly committed here now

@@ -7,8 +7,6 @@ from quorate.core.group.kv import record_of
 from quorate.core.machine.machine import Machine
 
 PAUSED_KEY = "paused"
-PAUSE_VERSION = 10
-"""Releases without this command version ignore a pause, so a paused folder requires it."""
 BACKUP_KEY = "last_backup"
 
 

@@ -25,12 +25,12 @@ from quorate.core.storage.engine import Engine, LogEngine
 from quorate.core.storage.folder import remove_tree
 from quorate.core.storage.generations import FIRST_GENERATION, file_error
 from quorate.core.storage.state_store import StateStore
+from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.backup import bootstrap_entry, revisions
 from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.format import Part
 from quorate.hosts.backup.info import BackupInfo, size_text
 from quorate.hosts.backup.reader import BackupFile, Progress
-from quorate.hosts.backup.records import PAUSE_VERSION
 from quorate.hosts.datadir.folder import LOG, LOG_FORMAT, STORES, STORES_FORMAT, UNFINISHED
 from quorate.hosts.settings.config import check_host_id
 from quorate.hosts.settings.value_checks import checked_path
@@ -291,8 +291,8 @@ class RestoreJob:
         self.close()
         self._found(first, machine.applied_index, machine.applied_term)
         for host in self._hosts:
-            if paused:
-                self._disks.require_commands(host.folder, PAUSE_VERSION)
+            if paused:  # the release of an old backup might ignore the pause
+                self._disks.require_commands(host.folder, COMMAND_VERSION_MIN)
             self._disks.finish(host.folder)
 
     # --- the group's state ------------------------------------------------------------------------

@@ -44,7 +44,7 @@ class ConnectedClient:
         self.connected_at = self.heard_at = now()
         self.left_at: float | None = None
         self.observed = ConsumerRegistry(now)
-        """What the host has seen. Clients of earlier releases announce nothing."""
+        """What the host has seen itself, which may be newer than the client's announcement."""
         self._announced: Sequence[Consumer] = ()
         self._announced_at = 0.0
 
@@ -126,7 +126,7 @@ class ClientRegistry:
                 async with asyncio.timeout(timeout_s):
                     requests = self._runtime.group.requests
                     return await requests.ask(host, method, asked[host], timeout_s)
-            except (QuorateError, TimeoutError):  # unreachable, or an earlier release
+            except (QuorateError, TimeoutError):  # it is unreachable
                 return None
 
         answers = dict(zip(asked, await asyncio.gather(*map(ask, asked)), strict=True))

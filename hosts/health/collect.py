@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from quorate.core.errors import NotCommitted, QuorateError, Stopped, Unsupported
+from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.hosts.health.blocked_work import BlockedWork
 from quorate.hosts.health.client_registry import ClientRegistry
 from quorate.hosts.health.diagnosis import Findings, Report, evaluate
@@ -82,7 +82,7 @@ class HealthCollector:
                     )
                 )
             # Without a leader the state may be stale, and an absent host may have the workers.
-            if own["ready"] and found.leader and not (found.absent or found.older):
+            if own["ready"] and found.leader and not found.absent:
                 group = self._runtime.group
                 found.missing_stages = group.machine.jobs.missing_stages(group.time.now_ms())
                 found.unserved = await self.queues.unserved(timeout_s * WORKERS_RATIO)
@@ -96,12 +96,7 @@ class HealthCollector:
         began = wall()
         with suppress(QuorateError, TimeoutError):
             async with asyncio.timeout(timeout_s):
-                try:
-                    report = await self._requests.ask(by, REPORT, [host, details], timeout_s)
-                except Unsupported:  # the first release
-                    found.older[host] = {}
-                    found.older[host] = await self._requests.ask(host, REACHABILITY, [], timeout_s)
-                    return
+                report = await self._requests.ask(by, REPORT, [host, details], timeout_s)
             ahead_s = report["at"] - min(max(began, report["at"]), wall())
             found.reports[host] = {**report, "clock_ahead_s": ahead_s}
 

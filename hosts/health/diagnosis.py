@@ -27,8 +27,6 @@ class Findings:
 
     host: str
     reports: dict[str, Report]
-    older: dict[str, dict[str, Any]] = field(default_factory=dict[str, dict[str, Any]])
-    """Hosts of a release without health reports, with their links if they returned them."""
     agents: dict[str, Any] | None = None
     """See `AgentCounts.take`."""
     are_all_drained: bool = False
@@ -57,7 +55,7 @@ class Findings:
     @property
     def absent(self) -> list[str]:
         """The members that gave no answer."""
-        return [one for one in self.members if one not in self.reports and one not in self.older]
+        return [one for one in self.members if one not in self.reports]
 
     @property
     def leaving(self) -> list[str]:
@@ -66,20 +64,19 @@ class Findings:
 
     @property
     def leader(self) -> str | None:
-        """The leader by its own report, or by its followers' if its release has no reports."""
+        """The leader by its own report."""
         named = [
             (report["term"], report["leader"])
             for host, report in self.reports.items()
             if any(map(report.get, ("ready", "stalled", "leaving", "verifying")))
             and not report["storage_full"]
-            and (report["leader"] == host or report["leader"] in self.older)
+            and report["leader"] == host
         ]
         return max(named)[1] if named else None
 
     def link(self, host: str, peer: str) -> dict[str, Any]:
         """Return the state of the connections between `host` and `peer`, as `host` reported it."""
-        links = self.reports[host]["links"] if host in self.reports else self.older.get(host, {})
-        return links.get(peer, {})
+        return self.reports[host]["links"].get(peer, {}) if host in self.reports else {}
 
     def reaches(self, source: str, target: str) -> bool | None:
         """Return whether messages from `source` reach `target`.
@@ -225,7 +222,6 @@ STATES: Final = {
     "silent": "no answer",
     "cut_off": "cut off",
     "cut": "link cut",
-    "damaged": "damaged",
     "disk_full": "disk full",
     "disk_slow": "disk slow",
     "behind": "behind",
@@ -287,7 +283,6 @@ def evaluate(found: Findings) -> dict[str, Any]:
             problems += [*_of_host(found, host, report), *_of_certificates(host, report)]
             problems += _of_token_files(host, report)
             problems += _of_persistent_errors(host, report)
-        problems += _of_rollbacks(found)
         problems += _of_stores(found)
         problems += _of_request_ids(found)
         problems += _of_agents(found)
@@ -459,7 +454,7 @@ def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
 
 
 def _of_links(found: Findings) -> Iterator[DetectedProblem]:
-    for one, other in combinations(sorted({*found.reports, *found.older}), 2):
+    for one, other in combinations(sorted(found.reports), 2):
         cut = [pair for pair in ((one, other), (other, one)) if found.is_cut(*pair)]
         if len(cut) == 2:
             what = f"hosts {one} and {other} cannot reach each other"
@@ -537,24 +532,6 @@ def _of_lag(found: Findings, host: str, report: Report) -> Iterator[DetectedProb
     elif updates >= BEHIND_UPDATES:
         what = f"the stores of host {host} are {updates:,} updates behind"
         yield DetectedProblem("behind", [host], what, remedy)
-
-
-def _of_rollbacks(found: Findings) -> Iterator[DetectedProblem]:
-    """Yield the hosts whose state shows damage, or lacks a version that an earlier state has."""
-    versions = {
-        host: (report["command_version"], report["applied_index"])
-        for host, report in found.reports.items()
-        if "command_version" in report
-    }
-    for host, (version, applied) in sorted(versions.items()):
-        is_behind = any(other > version and index <= applied for other, index in versions.values())
-        if is_behind or found.reports[host].get("damaged"):
-            what = f"the state of host {host} was damaged by an earlier release"
-            remedy = (
-                "Run `quorate upgrade finalize`, which repairs it, and restart any host that then "
-                "stops."
-            )
-            yield DetectedProblem("damaged", [host], what, remedy)
 
 
 def _of_stores(found: Findings) -> Iterator[DetectedProblem]:
@@ -738,7 +715,6 @@ def _host(found: Findings, member: dict[str, Any], running: dict[str, Any]) -> d
     return {
         "address": member["address"],
         "role": member["role"],
-        "older": host in found.older,
         "agents": running.get("agents"),
         "draining": running.get("draining", False),
         "unheard_s": min((age_s for age_s in heard if age_s is not None), default=None),

@@ -74,7 +74,7 @@ class History:
         found: dict[str, list[Any]] = {}
 
         async def ask(host: str) -> None:
-            with suppress(QuorateError):  # it is unreachable, or runs an earlier release
+            with suppress(QuorateError):  # it is unreachable
                 seconds = min(timeout_s, ASK_MAX_S)
                 found[host] = await group.requests.ask(host, HISTORY, [], seconds)
 

@@ -10,7 +10,7 @@ def not_ready_reason(status: Mapping[str, Any]) -> str | None:
     """Return why a host should get no traffic and not count for a majority, or None if it is ready.
 
     Args:
-        status: The host's status or health report, which lacks some fields in earlier releases.
+        status: The host's status or health report, which has few fields until the host has started.
     """
     if status.get("role") == "removed":
         return "the host was removed from the cluster"

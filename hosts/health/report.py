@@ -44,7 +44,6 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         "at_reserve": runtime.reserve.headroom_bytes <= 0,
         "space_limited": runtime.reserve.headroom_bytes < AMPLE_BYTES,
         "refuses_writes": runtime.reserve.is_refusing,
-        "damaged": runtime.group.machine.is_damaged,
         "corrupt": _sendable(str(runtime.disk.damage() or "")),
         "verifying": runtime.disk.is_verifying,
         "paused": runtime.group.is_paused,

@@ -52,11 +52,8 @@ def _of_voters(found: Findings, host: str) -> list[DetectedProblem]:
 def is_caught_up(found: Findings, host: str) -> bool:
     """Return whether a member counts for the majority that must remain."""
     report = found.reports.get(host)
-    if report is None:  # the first release has no reports, so only a newer leader knows its lag
-        works = host in found.older
-    else:
-        # A damaged host stops as soon as the others suffice, and cannot send snapshots.
-        works = not_ready_reason(report) is None and not report.get("corrupt")
+    # A damaged host stops as soon as the others suffice, and cannot send snapshots.
+    works = report is not None and not_ready_reason(report) is None and not report.get("corrupt")
     # The leader also sees a lag that the host has not heard of yet.
     return works and (found.lag(host) or 0) < BEHIND_ENTRIES
 

@@ -150,7 +150,7 @@ class Reporter:
             self._tell("host.recovered", "this host keeps up again, and takes work")
 
     def on_switched(self, version: int) -> None:
-        text = f"the cluster now uses command version {version}, which excludes earlier releases"
+        text = f"the cluster now uses command version {version}; a release without it cannot join"
         self._tell("version.switched", text, version=version)
 
     def on_snapshot_installed(self, index: int) -> None:

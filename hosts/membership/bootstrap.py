@@ -62,8 +62,8 @@ def decide(
     Args:
         me: This host's ID.
         folder: The ID of this host's data folder.
-        answers: The handshake fields of every other configured host. The value is {} for a host of
-            an earlier release, and None for a host that has not answered.
+        answers: The handshake fields of every other configured host. The value is None for a host
+            that has not answered.
         ahead: Whether this host may bootstrap without the hosts that have not answered.
         waited_s: How long this host has been waiting.
     """
@@ -178,9 +178,9 @@ class Bootstrap:
         )
 
     def _about(self, peer: str) -> PeerMetadata | None:
-        """Return a peer's handshake fields, or None if it is not connected."""
+        """Return a peer's handshake fields, or None if it has not connected."""
         assert self._mesh is not None
-        return self._mesh.about(peer) or ({} if self._mesh.is_up(peer) else None)
+        return self._mesh.about(peer) or None
 
     def waits_for(self, leader: str | None) -> str | None:
         """Explain why this host cannot serve or vote, or return None if it can.

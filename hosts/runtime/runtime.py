@@ -71,8 +71,7 @@ from quorate.hosts.queues.maintenance import Maintenance
 from quorate.hosts.runtime.dependencies import HostDependencies, Waker
 from quorate.hosts.runtime.upgrade_check import check_until_raised
 from quorate.hosts.runtime.wiring import (
-    UPDATES_LANE,
-    URGENT_REQUESTS,
+    LANES,
     RaftNet,
     RequestSender,
     agent_settings_of,
@@ -354,8 +353,7 @@ class Runtime(Hooks):
             **self.group.versions.announcement(),
             **LISTENS,
             **self.relay.about(),
-            URGENT_REQUESTS: 1,
-            UPDATES_LANE: 1,
+            **LANES,
         }
         return {**self.bootstrap.about(), **self.own_address.about(), **member, **features}
 
@@ -393,7 +391,6 @@ class Runtime(Hooks):
     def _check_pause(self) -> None:
         was_paused, self.group.is_paused = self.group.is_paused, is_paused(self.group.machine)
         if was_paused and not self.group.is_paused:
-            self.folder.end_pause()
             self.queues.on_stalled()
             self.topics.wake_groups()
             self.agents.parts.timers.on_woke()

@@ -37,10 +37,8 @@ SMALL = frozenset(
 """
 BACKLOG_BYTES_MAX: Final = 64 * 1024
 """An append message that waits behind more bytes than this is preceded by an urgent heartbeat."""
-URGENT_REQUESTS: Final = "urgent_requests"
-"""The handshake field of a host that accepts urgent requests ahead of earlier ones."""
-UPDATES_LANE: Final = "updates_lane"
-"""The handshake field of a host that accepts a forwarded update after later requests."""
+LANES: Final = {"urgent_requests": 1, "updates_lane": 1}
+"""The handshake fields without which a peer sends all its requests in the normal lane."""
 
 
 class RaftNet:
@@ -84,13 +82,8 @@ class RequestSender:
     def send(self, peer: str, message: dict[str, Any]) -> bool:
         """Queue a request or a response. Return False if it was certainly not sent."""
         lane = lane_of(message)
-        # Earlier releases would drop a request that another has overtaken.
-        if lane is Lane.UPDATES and UPDATES_LANE not in self._mesh.about(peer):
-            lane = Lane.NORMAL
-        if lane is not Lane.URGENT:
-            return self._relay.send(peer, message, lane)
-        overtakes = message["type"] == "res" or URGENT_REQUESTS in self._mesh.about(peer)
-        return self._mesh.send(peer, message, Lane.URGENT if overtakes else Lane.NORMAL)
+        route = self._mesh if lane is Lane.URGENT else self._relay
+        return route.send(peer, message, lane)
 
 
 def auth_of(settings: Settings) -> Auth:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core.clock import SystemClock
-from quorate.core.errors import QuorateError, UsageError
+from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import COMPARE, Reply, answer
 from quorate.core.group.task_set import TaskSet
@@ -143,10 +143,7 @@ class DisruptionMonitor:
 
     async def _count_if_worse(self, leader: str, why: str, penalty_s: float) -> None:
         began, delay_s = self._now(), self._slow_link_s
-        try:
-            reply = await self._group.requests.ask(leader, COMPARE, [], ANSWER_TIMEOUT_S)
-        except UsageError:  # an earlier release cannot show that the others are better
-            return
+        reply = await self._group.requests.ask(leader, COMPARE, [], ANSWER_TIMEOUT_S)
         majority_s, is_still_slow = reply[:2]
         if is_still_slow:
             delay_s = max(delay_s, self._now() - began - self._slow_link_s)

@@ -37,7 +37,7 @@ EXCUSED_S: Final = 3.0
 BUSY_BYTES_PER_S: Final = 300_000
 """With this much traffic on a link, full sockets can explain its delay.
 
-They fill on hosts of earlier releases, and until the pacer has followed a sudden slowdown.
+They fill until the pacer has followed a sudden slowdown.
 """
 SUCCESSION_S: Final = 15.0
 """If a leader is slow this soon after a predecessor that has recovered, load is the cause."""

@@ -17,7 +17,6 @@ from weakref import WeakValueDictionary
 from quorate.core.clock import NO_TIMER, Clock, SystemClock
 from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.raft.driver import RaftDriver
-from quorate.core.wire import heartbeat_threads
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.relay import Relay
@@ -116,12 +115,7 @@ class StallMonitor:
 
     def _listeners(self) -> dict[str, str]:
         mesh = self._host.mesh
-        known = mesh.peers.items()
-        return {
-            peer: at
-            for peer, at in known
-            if heartbeat_threads.knows_heartbeat_threads(mesh.about(peer))
-        }
+        return {peer: at for peer, at in mesh.peers.items() if mesh.about(peer)}
 
     def _message(self) -> dict[str, Any]:
         driver, lease = self._host.driver, self._host.agents.host_lease.lease

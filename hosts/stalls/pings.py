@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from quorate.core.errors import QuorateError, UsageError
+from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import PING
 
@@ -29,8 +29,7 @@ async def ping(group: Group, host: str, timeout_s: float) -> float | None:
     """
     began = group.clock.monotonic()
     with suppress(QuorateError):
-        with suppress(UsageError):  # the answer of an earlier release
-            await group.requests.ask(host, PING, [], timeout_s)
+        await group.requests.ask(host, PING, [], timeout_s)
         return group.clock.monotonic() - began
     return None
 
