@@ -11,7 +11,16 @@ import pytest
 from quorate.chaos.process.environment import child_environment
 from tests.tidy.source import ROOT
 
-COMMAND_VERSIONS = {"78b4aa7": 3, "c28c9a2": 4, "faa06acc": 7, "f6475690": 9, "650d17a1": 10}
+PREVIOUS = "16949e80"
+"""The commit of `PREVIOUS_RELEASE`."""
+COMMAND_VERSIONS = {
+    "78b4aa7": 3,
+    "c28c9a2": 4,
+    "faa06acc": 7,
+    "f6475690": 9,
+    "650d17a1": 10,
+    PREVIOUS: 11,
+}
 TREES = (ROOT / "build" / "releases").resolve()
 """Shared by all tests, so that each release is compiled to bytecode only once."""
 
