@@ -11,7 +11,9 @@ from collections.abc import Coroutine
 from typing import Any
 
 from quorate.chaos.virtual import cluster
+from quorate.core.group import command_versions, group, time_keeper
 from quorate.core.group.command_versions import CommandVersions
+from quorate.hosts.runtime import upgrade_check
 
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 """Settings of test clusters: elections in a fraction of a second."""
@@ -35,6 +37,15 @@ async def _bounded(scenario: Coroutine[Any, Any, Any], timeout_s: float = SCENAR
     left = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
     assert not left, f"tasks left over: {left}"
     return result
+
+
+def lower_floor(monkeypatch, version):
+    """Let `command_version_max` keep a group at an old version, as the releases before 0.5.0 did.
+
+    The hosts still send today's commands, so use only calls that the version supports.
+    """
+    for module in (command_versions, group, time_keeper, upgrade_check):
+        monkeypatch.setattr(module, "COMMAND_VERSION_MIN", version)
 
 
 def add_old_member(monkeypatch, *, lacks):

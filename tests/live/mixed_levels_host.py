@@ -108,7 +108,6 @@ async def main(folder, host_id, peers, levels):
     assert Path(quorate.hosts.__file__).is_relative_to(Path.cwd()), "the wrong tree was imported"
     # On a busy machine, these hosts cannot renew a lease of the default length.
     settings = {"peers": peers, "secret": SECRET, "agent_lease_s": 30}
-    settings["command_version_max"] = 10  # allows the rollback to 650d17a1
     async with quorate.Host(host_id, data=folder / host_id, **settings) as host:
         for kind, cls in KINDS.items():
             cls.consistency = levels[kind]

@@ -52,3 +52,9 @@ def run_python(tree, *words):
         timeout=120,
         check=False,
     )
+
+
+def file_contents(folder):
+    """Return every file's bytes, except for the locks, which any attempt to open rewrites."""
+    files = (path for path in folder.rglob("*") if path.is_file())
+    return {path: path.read_bytes() for path in files if "lock" not in path.name.lower()}

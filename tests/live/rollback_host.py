@@ -1,9 +1,8 @@
 """Starts hosts, puts a job and prints what they hold. It runs on every release since c28c9a2.
 
 Usage: `rollback_host.py FOLDER JOB OPTIONS`, where OPTIONS is JSON with these optional keys:
-`settings` of the host; `large`, to store a large value; `backup`, a file to write; `finalize`;
-`health`, to print only the kinds of problems; and `crash_at`, the number of the storage commit at
-which the process dies, counted from the switch.
+`settings` of the host; `large`, to store a large value; `backup`, a file to write; and `crash_at`,
+the number of the storage commit at which the process dies, counted from the switch.
 """
 
 import asyncio
@@ -52,10 +51,6 @@ async def main(folder, job, options):
         crash_at(options["crash_at"])
     async with quorate.Host("a", data=folder, **options.get("settings", {})) as host:
         await host.ready(60)
-        if options.get("health"):
-            return [problem.kind for problem in (await host.health()).problems]
-        if options.get("finalize"):
-            await host.finalize_upgrade(timeout=60)
         await host.kv.put("short-lived", 1, ttl=60, timeout=60)  # waits for the switch
         queue = host.queue("mail")
         await queue.put("hello", request_id=job, timeout=60)
@@ -66,7 +61,8 @@ async def main(folder, job, options):
         jobs = sorted([one.id async for one in queue.list()])
         depth = (await queue.describe())["depth"]
         version = host.status().get("command_version")
-        large = getattr(getattr(host.machine._kv, "large", None), "count", None)
+        machine = getattr(host, "machine", None) or host.runtime.group.machine
+        large = getattr(getattr(machine._kv, "large", None), "count", None)
         return {"jobs": jobs, "depth": depth, "version": version, "large": large}
 
 

@@ -61,7 +61,6 @@ async def before(host):
 
 async def after(host):
     body, step = host.runs.get("body"), host.runs.get("step")
-    await until(lambda: host.machine.command_version >= 9)
     await body.send("go")
     answer = await body
     await step.cancel()

@@ -1,4 +1,4 @@
-"""The real earlier releases open a data folder only until the upgrade is finalized."""
+"""The real previous release still opens an upgraded data folder, and the older ones refuse it."""
 
 import asyncio
 import json
@@ -10,7 +10,7 @@ import quorate
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.port_allocator import free_addresses
 from tests.live import rollback_host
-from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
+from tests.live.releases import COMMAND_VERSIONS, PREVIOUS, file_contents, run_python, source_tree
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -36,65 +36,21 @@ def run(tree, folder, job, **options):
     return json.loads(done.stdout)
 
 
-def contents(folder):
-    """Return every file's bytes, except for the locks, which any attempt to open rewrites."""
-    files = (path for path in folder.rglob("*") if path.is_file())
-    return {path: path.read_bytes() for path in files if "lock" not in path.name.lower()}
-
-
 def is_refused(tree, folder):
     """Run a release on the folder. It must either work or leave the folder unchanged."""
-    before = contents(folder)
+    before = file_contents(folder)
     done = attempt(tree, folder, "by the old release")
     if done.returncode:
         assert "WrongDataFolder" in done.stderr and quorate.__version__ in done.stderr, done.stderr
-        assert contents(folder) == before
+        assert file_contents(folder) == before
     return bool(done.returncode)
 
 
-@pytest.mark.parametrize("commit", RELEASES)
-def test_a_postponed_upgrade_can_be_rolled_back_and_a_finished_one_cannot(trees, tmp_path, commit):
-    old, folder, limit = trees[commit], tmp_path / "a", COMMAND_VERSIONS[commit]
-    backup = str(tmp_path / "postponed.backup")
+def test_an_upgrade_from_the_previous_release_can_be_rolled_back(tmp_path):
+    old, folder, backup = source_tree(PREVIOUS), tmp_path / "a", str(tmp_path / "new.backup")
+    settings = {"command_version_max": COMMAND_VERSIONS[PREVIOUS]}
     run(old, folder, "1")
-    postponed = run(ROOT, folder, "2", settings={"command_version_max": 7}, backup=backup)
-    assert postponed["version"] <= limit
-    assert run(old, folder, "3")["jobs"] == ["1", "2", "3"]
-
-    restored = run_python(
-        old, "-m", "quorate", "restore", backup, "--data", tmp_path / "restored" / "a"
-    )
-    assert restored.returncode == 0, restored.stderr
-    assert run(old, tmp_path / "restored" / "a", "3")["jobs"] == ["1", "2", "3"]
-
-    assert run(ROOT, folder, "4", finalize=True)["version"] == COMMAND_VERSION
-    assert all(is_refused(tree, folder) for tree in trees.values())
-    assert run(ROOT, folder, "5")["jobs"] == ["1", "2", "3", "4", "5"]
-
-
-def test_an_upgrade_from_f6475690_can_be_rolled_back(tmp_path):
-    old, folder, backup = source_tree("f6475690"), tmp_path / "a", str(tmp_path / "new.backup")
-    limit = COMMAND_VERSIONS["f6475690"]
-    run(old, folder, "1")
-    upgraded = run(ROOT, folder, "2", settings={"command_version_max": limit}, backup=backup)
-    assert upgraded["version"] == limit
-    assert run(old, folder, "3")["jobs"] == ["1", "2", "3"]
-
-    restored = tmp_path / "restored" / "a"
-    done = run_python(old, "-m", "quorate", "restore", backup, "--data", restored)
-    assert done.returncode == 0, done.stderr
-    assert run(old, restored, "3")["jobs"] == ["1", "2", "3"]
-
-    assert run(ROOT, folder, "4", finalize=True)["jobs"] == ["1", "2", "3", "4"]
-    assert is_refused(old, folder) == (limit < COMMAND_VERSION)
-
-
-def test_a_postponed_upgrade_from_650d17a1_can_be_rolled_back(tmp_path):
-    old, folder, backup = source_tree("650d17a1"), tmp_path / "a", str(tmp_path / "new.backup")
-    limit = COMMAND_VERSIONS["650d17a1"]
-    settings = {"command_version_max": limit}
-    run(old, folder, "1")
-    assert run(ROOT, folder, "2", settings=settings, large=True)["version"] == limit
+    run(ROOT, folder, "2", settings=settings, large=True)
     assert run(old, folder, "3")["jobs"] == ["1", "2", "3"]
 
     run(ROOT, folder, "4", settings=settings, backup=backup)
@@ -105,8 +61,26 @@ def test_a_postponed_upgrade_from_650d17a1_can_be_rolled_back(tmp_path):
         rolled_back = run(old, data, "5")
         assert (rolled_back["jobs"], rolled_back["large"]) == (["1", "2", "3", "4", "5"], 1)
 
-    assert run(ROOT, folder, "6", finalize=True)["version"] == COMMAND_VERSION
-    assert is_refused(old, folder)
+
+@pytest.mark.parametrize("commit", [*RELEASES, "f6475690", "650d17a1"])
+def test_an_older_folder_or_backup_is_raised_despite_a_limit(tmp_path, commit):
+    old, folder, backup = source_tree(commit), tmp_path / "a", str(tmp_path / "old.backup")
+    settings = {"command_version_max": COMMAND_VERSIONS[commit]}
+    run(old, folder, "1", backup=backup)
+    run(source_tree(PREVIOUS), folder, "2", settings=settings)  # this stores the postponement
+    restored = tmp_path / "restored" / "a"
+    quorate.restore(backup, [restored], peers={"a": free_addresses(1)[0]})
+    for data, jobs in ((folder, ["1", "2", "3"]), (restored, ["1", "3"])):
+        upgraded = run(ROOT, data, "3", settings=settings)
+        assert (upgraded["version"], upgraded["jobs"]) == (COMMAND_VERSION, jobs)
+        assert is_refused(old, data)
+
+
+def test_the_release_of_a_backup_refuses_a_paused_restore(tmp_path):
+    old, backup = source_tree("f6475690"), str(tmp_path / "old.backup")  # it ignores a pause
+    run(old, tmp_path / "old", "1", backup=backup)
+    quorate.restore(backup, [tmp_path / "a"], paused=True)
+    assert is_refused(old, tmp_path / "a")
 
 
 @pytest.mark.parametrize("commit", RELEASES)
@@ -130,9 +104,7 @@ def test_the_switch_repairs_a_folder_that_was_rolled_back_earlier(trees, tmp_pat
     assert run(trees["c28c9a2"], tmp_path, "2")["jobs"] == ["2"]
     run(trees["c28c9a2"], tmp_path, "1")  # a producer repeats the job that seems lost
     assert run(trees["faa06acc"], tmp_path, "3")["jobs"] == ["1", "3"], "the damage has changed"
-    assert "damaged" in run(ROOT, tmp_path, "", health=True, settings={"command_version_max": 7})
-    repaired = run(ROOT, tmp_path, "4", finalize=True)
-    assert "damaged" not in run(ROOT, tmp_path, "", health=True)
+    repaired = run(ROOT, tmp_path, "4")
     assert (repaired["jobs"], repaired["depth"], repaired["large"]) == (["1", "2", "3", "4"], 4, 1)
 
 
@@ -140,39 +112,30 @@ def test_the_switch_repairs_a_folder_that_was_rolled_back_earlier(trees, tmp_pat
 def test_a_damaged_member_is_reported_and_copies_the_others(trees, tmp_path, rolled_back):
     peers = dict(zip("abc", free_addresses(3), strict=True))
 
-    def start(name, **more):
-        return quorate.Host(name, data=tmp_path / name, peers=peers, secret=SECRET, **more)
+    def start(name):
+        return quorate.Host(name, data=tmp_path / name, peers=peers, secret=SECRET)
 
-    async def run_all(check, late="", **more):
-        hosts = {name: start(name, **more) for name in peers}
+    async def run_all(check, late=""):
+        hosts = {name: start(name) for name in peers}
         try:
             await asyncio.gather(*(hosts[name].start() for name in hosts if name != late))
             await hosts["a"].ready(60)
             if late:
                 await hosts[late].start()
-            for _ in range(600):  # finalizing needs a connection to every member
-                members = [one for host in hosts.values() for one in host.status()["members"]]
-                if len(members) == 9 and all(member["version"] for member in members):
-                    break
-                await asyncio.sleep(0.1)
             await check(hosts)
         finally:
             await asyncio.gather(*(host.stop() for host in hosts.values()))
 
-    async def put(hosts):
-        await hosts["c"].queue("mail").put("hello", request_id="1", timeout=60)
-
     async def is_consistent(hosts):
-        assert await hosts["c"].finalize_upgrade(timeout=60) == COMMAND_VERSION
         assert await hosts["c"].queue("mail").get("1", timeout=60)
         await hosts["c"].queue("mail").put("hello", timeout=60)
 
     async def is_reported(hosts):
-        await hosts["a"].finalize_upgrade(timeout=60)
         assert "differs" in str(await hosts["c"].wait_stopped())
         assert not await hosts["a"].health()
 
-    asyncio.run(run_all(put, command_version_max=7))
+    written = run_python(trees["faa06acc"], "-c", PUT, tmp_path, json.dumps(peers), SECRET)
+    assert written.returncode == 0, written.stderr
     for name in rolled_back:
         damaged = run_python(trees["c28c9a2"], "-c", FLUSH, tmp_path / name, name)
         assert damaged.returncode == 0, damaged.stderr
@@ -182,6 +145,22 @@ def test_a_damaged_member_is_reported_and_copies_the_others(trees, tmp_path, rol
     asyncio.run(asyncio.wait_for(run_all(is_consistent), 120))
 
 
+PUT = """
+import asyncio, json, sys, quorate
+
+async def main(folder, peers, secret):
+    peers = json.loads(peers)
+    settings = {"peers": peers, "secret": secret}
+    hosts = [quorate.Host(name, data=f"{folder}/{name}", **settings) for name in peers]
+    await asyncio.gather(*(host.start() for host in hosts))
+    await hosts[2].ready(60)
+    await hosts[2].kv.put("short-lived", 1, ttl=600, timeout=60)  # waits for the switch
+    await hosts[2].queue("mail").put("hello", request_id="1", timeout=60)
+    await asyncio.gather(*(host.ready(60) for host in hosts))
+    await asyncio.gather(*(host.stop() for host in hosts))
+
+asyncio.run(main(*sys.argv[1:]))
+"""
 FLUSH = """
 import asyncio, sys, quorate
 

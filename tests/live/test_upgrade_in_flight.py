@@ -1,6 +1,6 @@
-"""The hosts of an earlier release are upgraded, rolled back and upgraded again under load.
+"""A cluster under load is upgraded: host by host from the previous release, or by stopping it.
 
-Old hosts, new hosts and an old client all submit work (upgrade_load.py). Everything that was
+Hosts of both releases and a client all submit work (upgrade_load.py). Everything that was
 acknowledged must complete, and no delay or TTL may end early.
 """
 
@@ -22,7 +22,7 @@ from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.port_allocator import free_addresses
 from tests.live import upgrade_load
 from tests.live.processes import quorate as command
-from tests.live.releases import COMMAND_VERSIONS, source_tree
+from tests.live.releases import COMMAND_VERSIONS, PREVIOUS, source_tree
 from tests.live.upgrade_load import AGENTS, DELAY_S, KINDS
 from tests.tidy.source import ROOT
 
@@ -69,6 +69,7 @@ class Deployment:
             process.kill()
             process.wait()
             process.stdin.close()
+        self.processes.clear()
 
     def ledger(self):
         """Return {event: {item: time of its first such event}}."""
@@ -186,10 +187,6 @@ async def command_version(deployment):
     return json.loads(status.stdout)["command_version"]
 
 
-async def upgrade_at_once(deployment, released):
-    await replace_hosts(deployment, ROOT)
-
-
 async def roll_back_and_finalize(deployment, released):
     limit = COMMAND_VERSIONS[released.name]
     await replace_hosts(deployment, ROOT, command_version_max=limit)
@@ -202,31 +199,31 @@ async def roll_back_and_finalize(deployment, released):
     assert finalized.returncode == 0, finalized.stderr
 
 
-async def be_refused(deployment, released, name):
-    await deployment.stop(name)
-    deployment.start(name, released)
-    assert await asyncio.to_thread(deployment.processes[name].wait, WAIT_S) != 0
-    deployment.processes.pop(name).stdin.close()
-    assert "WrongDataFolder" in (deployment.folder / f"{name}.log").read_text()
-    deployment.start(name, ROOT)
+async def crash_and_start_upgraded(deployment):
+    """The work in flight is then only in the ends of the old logs."""
+    await deployment.wait_for_load()
+    deployment.kill_all()
+    for name in (*deployment.admins, "client"):
+        deployment.start(name, ROOT)
     await deployment.wait_until_ready()
 
 
-async def upgrade(deployment, released, procedure):
+async def upgrade(deployment, released):
     for name in deployment.admins:
         deployment.start(name, released)
     await deployment.wait_until_ready()
     deployment.start("client", released)
-    gone = {}
+    is_rolling, gone = released.name == PREVIOUS, {}
+    if not is_rolling:
+        await crash_and_start_upgraded(deployment)
     async with quorate.connect(",".join(deployment.admins.values()), timeout=60) as client:
         watcher = asyncio.create_task(watch_expiry(client, deployment, gone))
         await deployment.wait_for_load()
-        await procedure(deployment, released)
+        if is_rolling:
+            await roll_back_and_finalize(deployment, released)
         await asyncio.sleep(DELAY_S)  # new formats come into use after the switch
         await deployment.wait_for_load()
         assert await command_version(deployment) == COMMAND_VERSION
-        if COMMAND_VERSIONS[released.name] < COMMAND_VERSION:
-            await be_refused(deployment, released, "c")
         (deployment.folder / "quiet").touch()
         await deployment.wait_until_none(lambda: unfinished(client, deployment.ledger(), gone))
         assert not watcher.done(), watcher.exception()
@@ -246,20 +243,19 @@ async def upgrade(deployment, released, procedure):
 SOAK = pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="make soak runs it")
 
 
-@pytest.mark.parametrize(
-    ("commit", "hosts", "procedure"),
-    [
-        ("c28c9a2", "abc", upgrade_at_once),
-        ("faa06acc", "abc", roll_back_and_finalize),
-        ("f6475690", "abc", roll_back_and_finalize),
-        ("650d17a1", "abc", roll_back_and_finalize),
-        pytest.param("c28c9a2", "abc", roll_back_and_finalize, marks=SOAK),
-        pytest.param("faa06acc", "abcde", roll_back_and_finalize, marks=SOAK),
-    ],
-)
-def test_a_rolling_upgrade_loses_no_work(tmp_path, commit, hosts, procedure):
-    released, deployment = source_tree(commit), Deployment(tmp_path, hosts)
+def run_upgrade(folder, commit, hosts):
+    released, deployment = source_tree(commit), Deployment(folder, hosts)
     try:
-        asyncio.run(upgrade(deployment, released, procedure))
+        asyncio.run(upgrade(deployment, released))
     finally:
         deployment.kill_all()
+
+
+@pytest.mark.parametrize("hosts", ["abc", pytest.param("abcde", marks=SOAK)])
+def test_a_rolling_upgrade_and_its_rollback_lose_no_work(tmp_path, hosts):
+    run_upgrade(tmp_path, PREVIOUS, hosts)
+
+
+@pytest.mark.parametrize("commit", ["c28c9a2", "faa06acc", "f6475690", "650d17a1"])
+def test_a_stop_and_start_upgrade_loses_no_work(tmp_path, commit):
+    run_upgrade(tmp_path, commit, "abc")

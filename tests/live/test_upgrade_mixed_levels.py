@@ -1,7 +1,7 @@
 """Data in which one level hides another on release 650d17a1 reads as its newest value.
 
-Four hosts of that release write the data (mixed_levels_host.py). It is read while only one host is
-upgraded, after the rolling upgrade, and after a rollback.
+Four hosts of that release write the data (mixed_levels_host.py). It is read after all of them were
+stopped and started on this release.
 """
 
 import json
@@ -96,7 +96,7 @@ def deployment(tmp_path):
 
 
 class Data(NamedTuple):
-    """What one stage of the upgrade reads first, with the newest values."""
+    """The keys and agents, with their newest values."""
 
     read_keys: dict[str, str | None]
     updated_keys: dict[str, str | None]
@@ -115,11 +115,11 @@ def write_keys(deployment, prefix):
     return newest
 
 
-def write_carts(deployment, stage):
+def write_carts(deployment):
     """Fill agents of both kinds, with and without host `a` among the owners of their state."""
     items = {}
     for kind, is_owner in product(OLD_LEVELS, (True, False)):
-        names = (f"{kind}:{stage}-{is_owner}-{number}" for number in count())
+        names = (f"{kind}:{is_owner}-{number}" for number in count())
         cart = next(
             name for name in names if ("a" in deployment.ask("a", name, "owners")) == is_owner
         )
@@ -131,12 +131,9 @@ def write_carts(deployment, stage):
     return items
 
 
-def write_data(deployment, stage):
-    return Data(
-        write_keys(deployment, f"{stage}/read"),
-        write_keys(deployment, f"{stage}/updated"),
-        write_carts(deployment, stage),
-    )
+def write_data(deployment):
+    read_keys, updated_keys = write_keys(deployment, "read"), write_keys(deployment, "updated")
+    return Data(read_keys, updated_keys, write_carts(deployment))
 
 
 def contents_of(items):
@@ -158,32 +155,19 @@ def use_data(deployment, data):
     return data.read_keys | marked
 
 
-def test_hidden_values_of_650d17a1_are_read_after_an_upgrade_and_a_rollback(deployment):
+def test_hidden_values_of_650d17a1_are_read_after_an_upgrade(deployment):
     released = source_tree("650d17a1")
     deployment.restart(HOSTS, released, OLD_LEVELS)
-    mixed = write_data(deployment, "mixed")
-    upgraded = write_data(deployment, "upgraded")
+    data = write_data(deployment)
     # The positive control: the release itself returns only strong writes.
-    for key, value in deployment.read_keys("a", mixed.read_keys).items():
-        assert (value == mixed.read_keys[key]) == ("strong over eventual" in key), key
-    strong_cart = next(cart for cart in mixed.carts if cart.startswith("becomes-eventual"))
+    for key, value in deployment.read_keys("a", data.read_keys).items():
+        assert (value == data.read_keys[key]) == ("strong over eventual" in key), key
+    strong_cart = next(cart for cart in data.carts if cart.startswith("becomes-eventual"))
     assert deployment.ask("a", strong_cart, "contents")["items"] == ["tea"]
 
-    deployment.restart("a", ROOT, NEW_LEVELS)
-    newest = use_data(deployment, mixed)
-    assert deployment.read_keys("b", newest) == newest
-
-    for host in HOSTS[1:]:
-        deployment.restart(host, ROOT, NEW_LEVELS)
-    newest |= use_data(deployment, upgraded)
-    carts = {cart: [*items, "jam"] for cart, items in (mixed.carts | upgraded.carts).items()}
+    deployment.restart(HOSTS, ROOT, NEW_LEVELS)
+    newest = use_data(deployment, data)
     for host in HOSTS:
         assert deployment.read_keys(host, newest) == newest
-    for cart, items in carts.items():
-        assert deployment.ask("b", cart, "contents") == contents_of(items), cart
-
-    deployment.restart(HOSTS, released, NEW_LEVELS)
-    for host in HOSTS:
-        assert deployment.read_keys(host, newest) == newest
-    for cart, items in carts.items():
-        assert deployment.ask("b", cart, "contents")["items"] == items, cart
+    for cart, items in data.carts.items():
+        assert deployment.ask("b", cart, "contents") == contents_of([*items, "jam"]), cart

@@ -1,4 +1,4 @@
-"""A host or a client that keeps work in flight. It runs on commit c28c9a2 and on this tree.
+"""A host or a client that keeps work in flight. It runs on every release since c28c9a2.
 
 Usage: `upgrade_load.py FOLDER ID ADDRESSES`, where ID is a host's ID or `client`, and ADDRESSES is
 JSON with `peers`, `admins` and more `settings`. All processes append to one ledger. They submit

@@ -21,6 +21,8 @@ async def main(settings: dict[str, Any]) -> None:
     for host in hosts:
         await host.start()
         host.agents.register(contents.Cart)
+    await hosts[0].ready(120)
+    print("ready", flush=True)
     while await asyncio.to_thread(sys.stdin.readline):
         await contents.write_late(*hosts)
         print(json.dumps({host.id: await contents.read(host) for host in hosts}), flush=True)

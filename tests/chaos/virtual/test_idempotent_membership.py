@@ -66,13 +66,9 @@ def test_a_host_that_would_stop_at_the_log_is_refused(
         if injected:
             await b.members.add("d", "d:1")
             await joining.ready()
-            assert joining.runtime.group.machine.request_generation, (
-                "an old release would have stopped here"
-            )
+            assert joining.status()["command_version"] > 3, "an old release would have stopped"
             return
-        with pytest.raises(
-            MembershipRefused, match=r"version \d+, .* host d supports only 3: install"
-        ):
+        with pytest.raises(MembershipRefused, match="host d runs a release before"):
             await b.members.add("d", "d:1")
         assert b.members.get("d") is None and not joining.runtime.group.machine.applied_index
         monkeypatch.undo()

@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.command_versions import COMMANDS, CommandVersions
-from quorate.core.version import COMMAND_VERSION
-from tests.scenarios import FAST, add_old_member
+from quorate.core.version import COMMAND_VERSION, PREVIOUS_RELEASE
+from tests.scenarios import FAST, lower_floor
 
 
 @asynccontextmanager
@@ -17,7 +17,8 @@ async def two_of_three():
         yield cluster
 
 
-async def test_a_new_cluster_starts_at_the_current_version_and_admits_the_late_host():
+async def test_a_new_cluster_starts_at_the_current_version_and_admits_the_late_host(monkeypatch):
+    lower_floor(monkeypatch, COMMAND_VERSION - 1)
     async with two_of_three() as cluster:
         await cluster.hosts["b"].kv.put("key", 1, retry=3)
         await asyncio.sleep(1)
@@ -41,19 +42,5 @@ async def test_a_late_host_of_an_older_release_is_rejected_with_the_reason(monke
         await cluster.restart("c")
         await asyncio.sleep(5)
         a = cluster.hosts["a"]
-        assert "install the release" in a.runtime.group.versions.rejected["c"]
+        assert f"cluster to {PREVIOUS_RELEASE} first" in a.runtime.group.versions.rejected["c"]
         await a.kv.put("key", 1, retry=3)
-
-
-async def test_an_absent_member_with_data_still_holds_back_an_upgrade(monkeypatch):
-    upgrade = add_old_member(monkeypatch, lacks=COMMAND_VERSION)
-    async with VirtualCluster.local(3, **FAST) as cluster:
-        for host_id in "cba":
-            await cluster.stop_host(host_id)
-        upgrade()
-        for host_id in "ab":
-            await cluster.restart(host_id)
-        await asyncio.sleep(30)
-        status = cluster.hosts["a"].status()
-        assert status["command_version"] < COMMAND_VERSION
-        assert status["upgrade_waits_for"] == "start or upgrade c"

@@ -1,17 +1,33 @@
-"""Postponing and finalizing an upgrade, in virtual time. `tests/live/` has the real releases."""
+"""Postponing and finalizing an upgrade, in virtual time. `tests/live/` has the real releases.
+
+This release has the command version of the previous one, so most tests lower the floor by one.
+"""
 
 import pytest
 
 import quorate
-from quorate.core.group.command_versions import CommandVersions
+from quorate.core.group.command_versions import COMMANDS, CommandVersions
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.peer_metadata import checked
 from quorate.hosts.api.formatting import tables
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import on_cluster
-from tests.scenarios import add_old_member
+from tests.scenarios import lower_floor
 
-pytestmark = pytest.mark.sockets
+FORMER = COMMAND_VERSION - 1
+
+
+@pytest.fixture
+def old_hosts(monkeypatch):
+    """Lower the floor, and return the set of hosts that announce only `FORMER`."""
+    lower_floor(monkeypatch, FORMER)
+    announcement, old = CommandVersions.announcement, set()
+
+    def announce(self):
+        return announcement(self) | ({COMMANDS: FORMER} if self._group.host_id in old else {})
+
+    monkeypatch.setattr(CommandVersions, "announcement", announce)
+    return old
 
 
 def versions(cluster):
@@ -29,15 +45,15 @@ async def test_the_switch_is_automatic_by_default(cluster, /, count):
     assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
 
 
-@pytest.mark.parametrize("limit", [4, 7])
+@pytest.mark.parametrize("limit", [4, FORMER])
 @pytest.mark.parametrize("count", [1, 3, 5])
-def test_a_postponed_cluster_works_until_it_is_finalized(count, limit):
+def test_a_postponed_cluster_works_until_it_is_finalized(count, limit, old_hosts):
     async def test(cluster):
         host = list(cluster.hosts.values())[-1]
         await host.kv.put("short", 1, ttl=5, request_id="r")
         await pause(70)
         job = await host.queue("q").put(21)
-        assert versions(cluster) == {limit}
+        assert versions(cluster) == {FORMER}, "a limit below the floor counts as the floor"
         assert await host.kv.get("short") is None
         assert await host.health(), "a postponed upgrade is not a problem"
         assert "run `quorate upgrade finalize`" in tables.status(host.status())
@@ -55,14 +71,8 @@ def test_a_postponed_cluster_works_until_it_is_finalized(count, limit):
     on_cluster(test, count, command_version_max=limit)
 
 
-@pytest.mark.runner(3, run=on_cluster, command_version_max=4)
-async def test_a_postponed_feature_names_the_command_that_enables_it(cluster, /):
-    with pytest.raises(quorate.NotCommitted, match="quorate upgrade finalize"):
-        await cluster.hosts["b"].kv.put("large", bytes(2 << 20))
-
-
 @pytest.mark.parametrize("leader", "ac")
-def test_a_postponement_outlasts_the_only_member_that_asked_for_it(leader, monkeypatch):
+def test_a_postponement_outlasts_the_only_member_that_asked_for_it(leader, monkeypatch, old_hosts):
     postpone = CommandVersions.postpone
     monkeypatch.setattr(
         CommandVersions,
@@ -77,37 +87,63 @@ def test_a_postponement_outlasts_the_only_member_that_asked_for_it(leader, monke
         await pause(3)
         await cluster.hosts["a"].members.remove("c")
         await pause(10)
-        assert cluster.hosts["a"].status()["command_version"] == 7
+        assert cluster.hosts["a"].status()["command_version"] == FORMER
         assert await cluster.hosts["a"].finalize_upgrade() == COMMAND_VERSION
 
-    on_cluster(test, 3, command_version_max=7)
+    on_cluster(test, 3, command_version_max=FORMER)
 
 
-def test_finalizing_is_refused_while_a_member_is_old_and_leaves_no_decision(monkeypatch):
-    upgrade = add_old_member(monkeypatch, lacks=COMMAND_VERSION)
+def test_finalizing_is_refused_while_a_member_is_old_and_leaves_no_decision(old_hosts):
+    old_hosts.add("c")
 
     async def test(cluster):
-        with pytest.raises(quorate.NotCommitted, match="start or upgrade old"):
+        with pytest.raises(quorate.NotCommitted, match="start or upgrade c"):
             await cluster.hosts["a"].finalize_upgrade()
-        upgrade()
+        old_hosts.clear()
+        await cluster.restart("c")
         await pause(10)
-        assert versions(cluster) == {7}
+        assert versions(cluster) == {FORMER}
 
-    on_cluster(test, 3, command_version_max=7)
-
-
-@pytest.mark.runner(3, run=on_cluster, command_version_max=7)
-async def test_health_reports_a_state_that_has_lost_its_version(cluster, /):
-    await pause(3)
-    leader = await cluster.leader()
-    damaged = next(host for host in cluster.hosts.values() if host is not leader)
-    damaged.runtime.group.machine._time.log_version = 0
-    problems = (await leader.health()).problems
-    assert [(one.kind, one.hosts) for one in problems] == [("damaged", (damaged.id,))]
+    on_cluster(test, 3, command_version_max=FORMER)
 
 
-@pytest.mark.runner(3, run=on_cluster, command_version_max=7)
-async def test_the_longest_handshake_fits_the_limits_of_earlier_releases(cluster, /):
+def test_the_switch_follows_the_last_upgrade_and_excludes_the_previous_release(old_hosts):
+    old_hosts.add("c")
+
+    async def test(cluster):
+        await pause(10)
+        assert versions(cluster) == {FORMER}
+        old_hosts.clear()
+        await cluster.restart("c")
+        await pause(3)
+        assert versions(cluster) == {COMMAND_VERSION}
+        old_hosts.add("c")
+        await cluster.restart("c")
+        await pause(2)
+        rejected = cluster.hosts["a"].runtime.group.versions.rejected
+        assert f"commands of version {COMMAND_VERSION}" in rejected["c"]
+
+    on_cluster(test, 3)
+
+
+def test_an_absent_member_with_data_holds_back_the_switch(old_hosts):
+    old_hosts.add("c")
+
+    async def test(cluster):
+        await pause(3)
+        for host_id in "cba":
+            await cluster.stop_host(host_id)
+        for host_id in "ab":
+            await cluster.restart(host_id)
+        await pause(30)
+        assert versions(cluster) == {FORMER}
+        assert cluster.hosts["a"].status()["upgrade_waits_for"] == "start or upgrade c"
+
+    on_cluster(test, 3)
+
+
+@pytest.mark.runner(3, run=on_cluster, command_version_max=COMMAND_VERSION)
+async def test_the_longest_handshake_fits_its_limits(cluster, /):
     about = dict(cluster.hosts["a"].runtime.tell())
     assert "address" in about
     checked(about | {"address": "x" * 255})

@@ -5,15 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
-import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.time import EPOCH_S
 from quorate.core.clock import SystemClock
 from quorate.core.group import request_id_expiry, time_keeper
 from quorate.core.group.cluster_time import ClusterTime
-from quorate.core.group.command_versions import COMMANDS
 from quorate.core.machine.timekeeping import TimeRecord
-from quorate.core.version import COMMAND_VERSION
 from quorate.hosts.runtime import runtime
 from quorate.hosts.runtime.runtime import Runtime
 from tests.hosts.agents.runs.hosts import pause
@@ -255,74 +252,6 @@ def test_request_ids_age_across_restarts(monkeypatch):
         assert cluster.hosts["a"].runtime.group.machine.requests_size_bytes == 0
 
     on_own_clocks(test, 1)
-
-
-def test_cluster_time_begins_when_the_last_member_is_upgraded(monkeypatch):
-    tell, old = Runtime.tell, {"c"}
-    monkeypatch.setattr(
-        Runtime,
-        "tell",
-        lambda self: {**tell(self), **({COMMANDS: 4} if self.host_id in old else {})},
-    )
-
-    async def test(cluster):
-        a = cluster.hosts["a"]
-        if (leader := await cluster.leader()) is not a:
-            await leader.transfer_leadership("a")
-        for number in range(5):
-            await a.kv.put("leased", number, ttl=12, request_id=f"r{number}")
-            with pytest.raises(quorate.CompareFailed):
-                await a.kv.cas("leased", 0, version=0, ttl=12)
-        assert [one.ttl_ms for one in a.runtime.group.machine.leases()].count(12_000) == 1
-        for new in (
-            lambda: a.kv.put("k", 1, ttl=14 * DAY_S),
-            lambda: a.kv.increment("k", ttl=5),
-            lambda: a.kv.txn(quorate.Then(quorate.put("k", 1, ttl=5))),
-        ):
-            with pytest.raises(quorate.NotCommitted, match="needs cluster time"):
-                await new()
-        assert not a.runtime.group.machine.time.era
-        assert_right(cluster)
-        old.clear()
-        await cluster.restart("c")
-        await cluster.ready()
-        await a.kv.put("k", 1, ttl=14 * DAY_S)
-        await a.kv.increment("leased", ttl=100)
-        await pause(13)
-        assert await keys(cluster) == ["k"]
-        old.add("c")
-        await cluster.restart("c")
-        await pause(2)
-        assert f"commands of version {COMMAND_VERSION}" in a.runtime.group.versions.rejected["c"]
-
-    on_own_clocks(test, 3)
-
-
-def test_version_6_is_recorded_when_the_last_member_is_upgraded(monkeypatch):
-    tell, old = Runtime.tell, {"c"}
-    monkeypatch.setattr(
-        Runtime,
-        "tell",
-        lambda self: {**tell(self), **({COMMANDS: 5} if self.host_id in old else {})},
-    )
-
-    async def test(cluster):
-        a = cluster.hosts["a"]
-        if (leader := await cluster.leader()) is not a:
-            await leader.transfer_leadership("a")
-        await pause(3)
-        assert a.runtime.group.machine.time.era
-        assert not a.runtime.group.versions.may_use(6)
-        old.clear()
-        await cluster.restart("c")
-        await pause(3)
-        assert all(host.runtime.group.versions.may_use(6) for host in cluster.hosts.values())
-        old.add("c")
-        await cluster.restart("c")
-        await pause(2)
-        assert f"commands of version {COMMAND_VERSION}" in a.runtime.group.versions.rejected["c"]
-
-    on_own_clocks(test, 3)
 
 
 @pytest.mark.parametrize(("offset_ms", "shown_ms"), [(346, 0), (-346, -346), (60_000, 60_000)])

@@ -1,0 +1,91 @@
+"""This release joins a real cluster of the previous one only once that upgrade is finalized."""
+
+import pytest
+
+from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE
+from tests.live.mixed_cluster import MixedCluster
+from tests.live.releases import COMMAND_VERSIONS, PREVIOUS, file_contents, source_tree
+from tests.tidy.source import ROOT
+
+pytestmark = pytest.mark.processes
+
+POSTPONED = f"--command-version-max={COMMAND_VERSION_MIN - 1}"
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with MixedCluster(tmp_path) as cluster:
+        yield cluster
+
+
+def start_and_write(cluster, tree, *flags):
+    cluster.start("abc", tree, *flags)
+    for name in "abc":
+        cluster.succeed("kv", "put", name, "1", via=name)
+
+
+def version_seen_by(cluster, name):
+    """Return the command version of a host, after it has read what the cluster stored."""
+    assert cluster.succeed("kv", "get", "c", via=name)["value"] == 1
+    return cluster.succeed("status", via=name)["command_version"]
+
+
+def is_refused(cluster, name):
+    return cluster.wait_for_exit(name) and "quorate upgrade finalize" in cluster.log(name)
+
+
+def test_a_rolling_upgrade_is_refused_until_the_previous_one_is_finalized(cluster):
+    previous = source_tree(PREVIOUS)
+    start_and_write(cluster, previous, POSTPONED)
+    for is_killed in (False, True):
+        cluster.stop("a", kill=is_killed)
+        cluster.succeed("kv", "put", "while a is down", "1", via="b")
+        before = file_contents(cluster.folder / "a")
+        cluster.start("a", ROOT)
+        assert is_refused(cluster, "a"), cluster.log("a")
+        assert file_contents(cluster.folder / "a") == before
+        cluster.start("a", previous, POSTPONED)
+        assert version_seen_by(cluster, "a") == COMMAND_VERSION_MIN - 1
+
+    # The folder of `a` misses the switch, and that of `d` is empty. Neither is a reason to refuse.
+    cluster.stop("a")
+    cluster.succeed("upgrade", "finalize", via="b")
+    cluster.start("a", ROOT, POSTPONED)
+    assert version_seen_by(cluster, "a") == COMMAND_VERSION_MIN
+    cluster.start("d", ROOT, "--join")
+    cluster.succeed("member", "add", "d", cluster.peers["d"], via="b")
+    assert version_seen_by(cluster, "d") == COMMAND_VERSION_MIN
+
+
+def test_a_host_that_finds_no_leader_is_refused_after_the_election(cluster):
+    start_and_write(cluster, source_tree(PREVIOUS), POSTPONED)
+    cluster.stop("ab")
+    cluster.start("a", ROOT)
+    assert is_refused(cluster, "a"), cluster.log("a")
+    cluster.stop("c")
+    cluster.start("ac", source_tree("650d17a1"))  # the rollback that the postponement was for
+    assert version_seen_by(cluster, "a") == COMMAND_VERSION_MIN - 1
+
+
+def test_hosts_of_both_releases_bootstrap_a_cluster(cluster):
+    cluster.start("ab", source_tree(PREVIOUS))
+    cluster.start("c", ROOT)
+    cluster.succeed("kv", "put", "c", "1", via="c")
+    assert {version_seen_by(cluster, name) for name in "abc"} == {COMMAND_VERSION_MIN}
+
+
+@pytest.mark.parametrize("commit", [commit for commit in COMMAND_VERSIONS if commit != PREVIOUS])
+def test_an_older_cluster_is_upgraded_only_by_stopping_all_hosts(cluster, commit):
+    start_and_write(cluster, source_tree(commit))
+    cluster.stop("a")
+    cluster.start("a", ROOT)
+    advice = f"upgrade the whole cluster to {PREVIOUS_RELEASE} first"
+    cluster.until(lambda: advice in cluster.log("a") and advice in cluster.log("b"))
+    assert cluster.succeed("status")["leader"] is None
+
+    cluster.stop("abc", kill=True)
+    cluster.start("ab", ROOT, f"--command-version-max={COMMAND_VERSIONS[commit]}")
+    assert version_seen_by(cluster, "a") == COMMAND_VERSION_MIN
+    cluster.start("c", ROOT)
+    assert version_seen_by(cluster, "c") == COMMAND_VERSION_MIN
+    assert cluster.succeed("health")["ok"]
