@@ -5,10 +5,21 @@ import json
 import pytest
 
 from tests.live.mixed_cluster import MixedCluster
-from tests.live.releases import PREVIOUS, source_tree
+from tests.live.releases import PREVIOUS, run_python, source_tree
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
+
+FILL = """
+import asyncio, json, sys, quorate
+
+async def main(data, peers):
+    async with quorate.Host("a", data=data, peers=json.loads(peers)) as host:
+        await host.ready(60)
+        await host.store("notes").put("key", 1, timeout=60)
+
+asyncio.run(main(*sys.argv[1:]))
+"""
 
 
 def test_an_upgraded_host_answers_for_hosts_of_the_previous_release(tmp_path):
@@ -18,9 +29,10 @@ def test_an_upgraded_host_answers_for_hosts_of_the_previous_release(tmp_path):
         return done.returncode, [one["kind"] for one in json.loads(done.stdout)["problems"]]
 
     with MixedCluster(tmp_path) as cluster:
-        cluster.start("abc", source_tree(PREVIOUS))
-        cluster.succeed("store", "put", "notes", "key", "1")
-        cluster.stop("a")
+        cluster.start("bc", source_tree(PREVIOUS))
+        peers = json.dumps({name: cluster.peers[name] for name in "abc"})
+        filled = run_python(source_tree(PREVIOUS), "-c", FILL, tmp_path / "a", peers)
+        assert filled.returncode == 0, filled.stderr
         cluster.start("a", ROOT)
         for name in "abc":
             assert check(name, "--wait", "60") == (0, [])

@@ -1,4 +1,4 @@
-"""Unfinished work stored by release c28c9a2 continues, from its folders and from its backup.
+"""Unfinished work stored by release c28c9a2 continues, from its folders, its backup or a survivor.
 
 The archive holds the three folders of a crashed cluster, and a backup made just before the crash.
 """
@@ -11,6 +11,7 @@ import pytest
 
 import quorate
 import quorate.ai
+from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.core.wire.port_allocator import free_addresses
 from tests.released.support import unpack
 from tests.scenarios import run_real
@@ -124,3 +125,16 @@ def test_unfinished_work_continues(source, tmp_path):
             await check_agents(b)
 
     run_real(scenario())
+
+
+@pytest.mark.runner(run=run_real)
+async def test_unfinished_work_continues_on_a_recovered_host(tmp_path):
+    unpack(ARCHIVE, tmp_path)
+    quorate.recover(tmp_path / "data", keep_host="a")
+    settings = {"listen": "127.0.0.1:0", "command_version_max": 4, "timeout_s": 60}
+    async with quorate.Host("a", data=tmp_path / "data" / "a", **settings) as host:
+        host.agents.register(Writer)
+        await host.agents.ready(60)
+        assert host.status()["command_version"] == COMMAND_VERSION_MIN
+        await check_runs(host)
+        await check_queues(host)
