@@ -5,7 +5,7 @@ from typing import Final
 VERSION = "0.5.0"
 
 COMMAND_VERSION: Final = 11
-"""The newest version of the log's commands. `core/machine/commands.py` lists the versions."""
+"""The newest version of the log's commands. `docs/internals/formats.md` lists the versions."""
 
 PREVIOUS_RELEASE: Final = "0.4.0"
 """The oldest release whose hosts and clients can connect to this one."""

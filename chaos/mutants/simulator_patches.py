@@ -27,7 +27,7 @@ from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.core.machine.commands import (
     COMMAND_VERSION,
-    RELEASED_VERSION,
+    INITIAL_VERSION,
     UnsupportedCommand,
     encode_batch,
 )
@@ -146,7 +146,7 @@ def encode_newer(
     session: int,
     ack_low: int,
     batch: Sequence[tuple[Any, ...]],
-    version: int = RELEASED_VERSION,
+    version: int = INITIAL_VERSION,
 ) -> bytes:
     """S15: now and then a batch is of a newer command version."""
     data = encode_batch(session, ack_low, batch, version)

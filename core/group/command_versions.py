@@ -209,12 +209,8 @@ class CommandVersions:
 
     # --- this host's batches ----------------------------------------------------------------------
 
-    def may_use(self, version: int) -> bool:
-        """Return whether the group has switched to `version`, and if so `use` it."""
-        return max(self._group.machine.command_version, COMMAND_VERSION_MIN) >= version
-
     def use(self, version: int) -> None:
-        """Mark batches with at least this version from now on. All members must support it."""
+        """Mark batches with this version even before the switch, so that its tick marks folders."""
         self._batch_version = max(self._batch_version, version)
 
     def encode_batch(self, session: int, ack_low: int, batch: Sequence[commands.Command]) -> bytes:

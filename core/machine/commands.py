@@ -18,46 +18,25 @@ from quorate.core import codec
 from quorate.core.errors import InvariantBroken, LimitExceeded, Unsupported, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.checks import CHECKS
-from quorate.core.old_releases import NO_COMMAND
 from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 
-# `COMMAND_VERSION` grows with every new operation, argument, limit or meaning. 2 added put_stamped,
-# 3 agents (`agents/`), 4 request IDs and the `count` comparison, 5 cluster time and puts
-# with a `Ttl`, 6 jobs (`jobs/job_commands.py`) and the version in a tick, 7 large values
-# (`large_values.py`), 8 the version in the data folder and the repair of rollbacks, and 9 the table
-# of tombstones (`tombstones.py`), the order of a key's jobs and the known IDs in a put's result.
-# 10 shares a batch of jobs among the idle workers, and adds `increment` and a `finish_job` token.
-# 11 lets a put of jobs fill one process after another, and a transaction compare a value by hash.
-# With it, every member also honours the `min_version` of calls and runs, and a job that has failed
-# records when its first attempt began. Dead-lettered jobs have an index.
+# `COMMAND_VERSION` grows with every new operation, argument, limit or meaning. These are the
+# versions at which the state machine changed. An old log still needs the behaviour before them.
+INITIAL_VERSION: Final = 3
+"""The version of an empty state."""
 REQUESTS_VERSION: Final = 4
 TIME_VERSION: Final = 5
-JOBS_VERSION: Final = 6
-LARGE_VERSION: Final = 7
 FORGET_VERSION: Final = 8
 TOMBSTONES_VERSION: Final = 9
-HISTORY_SIZE_VERSION: Final = 9
-REDO_FLOORS_VERSION: Final = 9
 KEY_ORDER_VERSION: Final = 9
 KNOWN_JOBS_VERSION: Final = 9
-OFFERS_VERSION: Final = 9
 FINISH_JOB_VERSION: Final = 9
 SHARED_BATCH_VERSION: Final = 10
 FINISH_TOKEN_VERSION: Final = 10
-COMPRESSED_ITEMS_VERSION: Final = 10
-STORE_DELETION_VERSION: Final = 10
-INCREMENT_VERSION: Final = 10
-PREFETCH_VERSION: Final = 10
-FILLING_PUT_VERSION: Final = 11
 HASH_COMPARE_VERSION: Final = 11
 DICT_ORDER_VERSION: Final = 11
-FOLLOWS_VERSION: Final = 11
 FIRST_ATTEMPT_VERSION: Final = 11
-CLASS_REQUIREMENT_VERSION: Final = 11
-STAGE_NAMES_VERSION: Final = 11
 FAILED_VERSION: Final = 11
-RELEASED_VERSION: Final = 3
-"""The version that every release supports. Later ones are used once all members support them."""
 
 Command = tuple[Any, ...]
 """`(op, *arguments)`"""
@@ -284,12 +263,6 @@ def with_uploads(references: Sequence[bytes], command: Command) -> Command:
     return (ops.WITH_UPLOADS, list(references), command) if references else command
 
 
-def has_uploads(command: Sequence[Any]) -> bool:
-    """Return whether a valid command needs the version for large values."""
-    op = command[3][0] if command[0] == ops.ONCE else command[0]
-    return op in (ops.PUT_CHUNK, ops.WITH_UPLOADS)
-
-
 # --- cluster time ---------------------------------------------------------------------------------
 
 
@@ -330,17 +303,11 @@ def start_ttls(command: Sequence[Any], now_ms: int) -> Command:
 # --- checking, encoding, decoding -----------------------------------------------------------------
 
 
-def is_new(command: Sequence[Any]) -> bool:
-    """Return whether a valid command needs request IDs or `count`, which version 3 lacks."""
-    counts = command[0] == ops.TXN and any(comparison[2] == "count" for comparison in command[1])
-    return counts or command[0] == ops.ONCE
-
-
 def validate(command: Command) -> None:
     """Raise `UsageError` or `LimitExceeded` if the state machine would reject the command."""
     check = CHECKS.get(command[0]) if command else None
     if check is None:
-        raise Unsupported(f"{command[:1]!r} {NO_COMMAND} {COMMAND_VERSION}")
+        raise Unsupported(f"{command[:1]!r} is not a command of version {COMMAND_VERSION}")
     try:
         check((0, *command))
     except UsageError:
@@ -350,7 +317,7 @@ def validate(command: Command) -> None:
 
 
 def encode_batch(
-    session: int, ack_low: int, commands: Sequence[Command], version: int = RELEASED_VERSION
+    session: int, ack_low: int, commands: Sequence[Command], version: int = INITIAL_VERSION
 ) -> bytes:
     """Encode a batch of `(sequence, op, *arguments)` commands. Raises `LimitExceeded`.
 

@@ -175,8 +175,8 @@ class KvSpace:
     def increment(self, command: list[Any]) -> Result:
         """Return the result of a transaction that puts the sum and gets the key.
 
-        Earlier releases send that transaction, so each can read what the other has stored under a
-        request ID. It does not hold unless the value and the sum are integers of up to 64 bits.
+        An increment that falls back to that transaction can then read what this command has stored
+        under a request ID. It holds only if the value and the sum are integers of up to 64 bits.
         """
         _, _, ns, key, by, lease = command
         record = self.record(ns, key) or KvRecord(key, codec.dumps(0), 0, 0, 0, 0)

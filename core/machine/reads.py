@@ -13,7 +13,7 @@ from quorate.core.errors import LimitExceeded
 from quorate.core.machine.agents.agent_reads import AgentReads
 from quorate.core.machine.commands import (
     COMMAND_VERSION,
-    RELEASED_VERSION,
+    INITIAL_VERSION,
     REQUESTS_VERSION,
     TIME_VERSION,
 )
@@ -95,7 +95,7 @@ class MachineReads(AgentReads):
         """The newest command version that the group has switched to."""
         if self._time.log_version or self._time.record.era:
             return self._time.log_version or TIME_VERSION
-        return REQUESTS_VERSION if self.request_generation else RELEASED_VERSION
+        return REQUESTS_VERSION if self.request_generation else INITIAL_VERSION
 
     # --- keys and values --------------------------------------------------------------------------
 
@@ -148,7 +148,7 @@ class MachineReads(AgentReads):
     def kv_page_reverse(
         self, prefix: str, after: str, ns: str, limit: int
     ) -> tuple[list[KvRecord], bool, int]:
-        """As `kv_page`, in descending order. Older hosts lack it, so it is a read of its own."""
+        """As `kv_page`, in descending order."""
         step = min(limit + 1, PAGE_STEP_RECORDS)
         rows = self.kv_rows_reverse(prefix, ns, stop=after or None, step=step)
         return *cut(rows, limit, shown=lambda row: row[:2]), self.revision

@@ -219,7 +219,7 @@ class SnapshotStore:
                 f"{manifest['sha256'][:16]}...): it is discarded and requested again"
             )
         newest = newest_meta(path)
-        with path.open("rb") as file:  # an earlier release sends its state without verifying it
+        with path.open("rb") as file:  # the sender's checksum may cover damage
             file.seek(newest.transaction % 2 * newest.page_size_bytes)
             for why in find_damage(file.fileno(), file.read(META_BYTES), self._closed)[0].values():
                 raise CorruptStorage(f"the snapshot {manifest['id']} is damaged: {why}")

@@ -13,8 +13,8 @@ effects.
 The dialler proves itself first, so a caller without the secret never sees a proof made with it. The
 transcript holds the version, the cluster, both IDs, both boot IDs, the sequence and both nonces, so
 a proof is valid for one connection only. The role prefix prevents reflection. The transcript also
-holds both `about` maps, unless one side is an older release that sends none. With TLS, the
-certificate proves the ID and the proofs are empty.
+holds both `about` maps, unless the peer sent none: it is then refused for its release, and not for
+its secret. With TLS, the certificate proves the ID and the proofs are empty.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Send:
 class AuthenticatedPeer:
     """An authenticated peer.
 
-    `sequence` orders the connections of one process. `about` is empty for an older release.
+    `sequence` orders the connections of one process.
     """
 
     host_id: str

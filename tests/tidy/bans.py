@@ -16,7 +16,6 @@ BANNED_IMPORTS = {
 BANNED_CALLS = {"eval": "parse it", "exec": "write a function", "__import__": "import it"}
 MATCHING_METHODS = ("startswith", "endswith", "find", "search", "match", "fullmatch")
 MATCH_ERROR_TEXT = {
-    "core/old_releases.py": "the releases before 0.2.0 send nothing else",
     "hosts/admin/rpc/runs.py": "compares two errors",
     "hosts/agents/api/pool.py": "looks for the worker's name, not for the wording",
     "hosts/ai/budget.py": "an error of this process",

@@ -14,7 +14,6 @@ from quorate.core.machine import limits, ops
 from quorate.core.machine.argument_checks import integer, octets, text
 from quorate.core.machine.jobs.job_rows import PRIORITIES, RESULTS, STATUSES
 from quorate.core.machine.jobs.stage_names import LIST_BYTES_MAX, PREFIX
-from quorate.core.old_releases import NO_QUEUE_OPTION
 from quorate.core.value_checks import fits
 
 # --------------------------------------------------------------------------------------------------
@@ -82,7 +81,7 @@ class Take(NamedTuple):
     declared: dict[str, Any] | None = None
     """The options of the taker's handles, as in `put`."""
     stage_names: str = ""
-    """The list of a pipeline's worker: see `stage_names.py`. It needs `STAGE_NAMES_VERSION`."""
+    """The list of a pipeline's worker: see `stage_names.py`."""
 
     @property
     def accepts_offers(self) -> bool:
@@ -92,8 +91,7 @@ class Take(NamedTuple):
     def with_offers(self, random_id: int) -> Take:
         """Return the take under a new waiter ID that says that it accepts offers.
 
-        Hosts of earlier releases would refuse another field. In every other waiter ID, the last two
-        bits differ from those of `process` by `confirm`.
+        In every other waiter ID, the last two bits differ from those of `process` by `confirm`.
         """
         return self._replace(waiter=self.process ^ (random_id | 3))
 
@@ -109,8 +107,8 @@ def put(
     """Add jobs. A job whose ID exists is left as it is.
 
     First store those of the `declared` options that nobody has set since the queue was deleted.
-    With `fills`, which needs `FILLING_PUT_VERSION`, the idle processes do not share the jobs: each
-    gets as many as it has room for before the next gets any.
+    With `fills`, the idle processes do not share the jobs: each gets as many as it has room for
+    before the next gets any.
     """
     command = (ops.JOBS_PUT, queue, now_ms, jobs, declared)
     return (*command, True) if fills else command
@@ -130,8 +128,8 @@ def exchange(
 ) -> Command:
     """Apply the reports on jobs that were taken, and then take more.
 
-    With `host`, which needs `OFFERS_VERSION`, the take stands: the next put offers its jobs to the
-    waiter, and that host delivers them.
+    With `host`, the take stands: the next put offers its jobs to the waiter, and that host
+    delivers them.
     """
     fields = take and (take[:] if take.stage_names else take[:-1])
     command = (ops.JOBS_EXCHANGE, queue, now_ms, reports, fields)
@@ -218,7 +216,7 @@ def check_rules(options: Any) -> None:
                     tries, delay_s, delay_max_s = _list("retry options", own)
                     check_rules({"tries": tries, "delay_s": delay_s, "delay_max_s": delay_max_s})
         else:
-            raise Unsupported(f"{NO_QUEUE_OPTION} {name!r:.60}")
+            raise Unsupported(f"a queue has no option {name!r:.60}")
 
 
 def _list(what: str, value: Any, most: int = limits.JOBS_PER_COMMAND_MAX) -> Sequence[Any]:

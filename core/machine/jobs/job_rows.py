@@ -56,7 +56,7 @@ class QueueRules(NamedTuple):
     jobs_max: int = 1_000_000
     stages: Sequence[Sequence[Any] | None] = ()
     """For each stage of a pipeline, its own (tries, delay_s, delay_max_s) or None."""
-    # Earlier releases drop the following fields when they change the options.
+    # Old rows end here.
     on: str = ""
     """The qualified names in `Retry.on`, separated by spaces. Empty: every error is retried."""
     stages_on: Sequence[str] = ()
@@ -111,7 +111,7 @@ class JobRow(NamedTuple):
     since_ms: int = 0
     """Done: when it finished. A row without it is indexed in `LATER` alone. Otherwise: when
     the first attempt of this stage began, once that has failed or was extended, or 0."""
-    # Earlier releases drop the following fields when they change a row.
+    # Old rows end here.
     renewed_ms: int = 0
     """Running: when the take began or was last extended."""
     process: int = 0

@@ -104,7 +104,7 @@ class JobApplier:
                 return run(command)
             fenced = [part for part in finishes if len(part) > 3]
             if self._table.version() < (FINISH_TOKEN_VERSION if fenced else FINISH_JOB_VERSION):
-                return results.MALFORMED  # as the members of earlier releases answer
+                return results.MALFORMED  # the result that an old log had
             for _, name, id_, token in fenced:
                 if (row := self._table.running.get((name, id_))) is None or row.token != token:
                     return results.JOB_LOST
@@ -367,7 +367,9 @@ class JobApplier:
     ) -> JobRow | None:
         """Return a pipeline's job if the taker has its stage there. Otherwise move or delay it."""
         row = job[0]
-        if not take.stage_names:  # an earlier release or HTTP, for which the position decides
+        if (
+            not take.stage_names
+        ):  # a take over HTTP or in an old log, for which the position decides
             return row._replace(stage_names=())
         missing = self._table.missing_stages
         awaited = queue.name, dict(enumerate(names_of(*row.stage_names))).get(row.stage, row.stage)

@@ -98,7 +98,7 @@ def test_more_ids_than_are_kept_are_refused(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_batch_carries_the_lowest_version_that_supports_it() -> None:
-    assert c.encode_batch(1, 0, [])[1] == c.RELEASED_VERSION < c.COMMAND_VERSION
+    assert c.encode_batch(1, 0, [])[1] == c.INITIAL_VERSION < c.COMMAND_VERSION
     assert limits.REQUEST_KEY_BYTES == 16
 
 
