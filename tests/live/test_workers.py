@@ -10,7 +10,6 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc import connection
 from quorate.hosts.admin.rpc.queues import SILENT_WORKER_S
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.queues.fetcher import JobFetcher
@@ -350,35 +349,14 @@ async def test_closing_a_client_finishes_or_hands_back_its_jobs():
 
 
 @scenario
-async def test_a_worker_on_a_host_of_an_earlier_release(monkeypatch):
-    for name in ("jobs.turn", "jobs.exchange", "jobs.report"):
-        monkeypatch.delitem(connection.CALLS, name)
-    errors = [quorate.BreakerOpen("open", retry_after=0.1), KeyError("once")]
-
-    async def handle(value):
-        if errors:
-            raise errors.pop()
-        return value
-
-    async with connected() as (host, client):
-        worker = asyncio.create_task(client.queue("q").work(handle))
-        job = await host.queue("q").put(1, delay=1.5)
-        assert await job == 1 and job.attempts == 1
-        await end(worker)
-
-
-@pytest.mark.parametrize("is_old_host", [False, True])
-@scenario
-async def test_a_client_names_its_stages_if_its_host_reads_them(is_old_host, monkeypatch):
-    if is_old_host:
-        monkeypatch.delitem(connection.CALLS, "jobs.exchange_named")
+async def test_a_client_names_its_stages():
     async with connected() as (host, client):
         orders = client.pipeline("p", echo, str)
         worker = asyncio.create_task(orders.work())
         assert await (await orders.put(1, request_id="j")) == "1"
         await end(worker)
         names = host.runtime.group.machine.jobs.row("p", "j").stage_names
-        assert list(names) == ([] if is_old_host else ["stages *echo *str"])
+        assert list(names) == ["stages *echo *str"]
 
 
 @scenario

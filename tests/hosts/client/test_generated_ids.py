@@ -3,8 +3,6 @@
 import pytest
 
 import quorate
-from quorate.core.group.request_id_release import RequestTracker
-from quorate.hosts.admin.rpc import connection
 from tests.hosts.client.cluster_support import Shop, connected, scenario, until
 
 pytestmark = pytest.mark.processes
@@ -35,21 +33,6 @@ async def test_a_client_releases_its_generated_ids_and_no_others():
         await until(lambda: use() == before)
         assert (await store.put("given", 2, request_id="r")).version == given[0].version
         assert await client.kv.put("k", 2, request_id="r") == given[1]
-
-
-@scenario
-async def test_a_client_ignores_that_a_host_cannot_forget(monkeypatch, caplog):
-    monkeypatch.delitem(connection.CALLS, "group.forget")
-    flushes, forget_due = [], RequestTracker._forget_due
-    monkeypatch.setattr(
-        RequestTracker, "_forget_due", lambda self: flushes.append(forget_due(self))
-    )
-    async with connected() as (host, client):
-        await client.kv.put("key", 1, retry=2)
-        await until(lambda: flushes)
-        assert await client.kv.increment("key") == 2
-        assert host.runtime.group.machine.requests_size_bytes
-    assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
 @scenario

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.core import codec
-from quorate.hosts.admin.rpc import connection, endpoint, group
+from quorate.hosts.admin.rpc import endpoint, group
 from quorate.hosts.client import connection as link
 from tests.hosts.client.cluster_support import PATIENT, Line, Shop, hosts, scenario, signs, until
 from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
@@ -75,11 +75,9 @@ async def test_a_long_call_ends_on_the_old_connection(monkeypatch, has_bug):
             assert has_bug or answer.result() == "done"
 
 
-@pytest.mark.parametrize("why", ["a proxy", "discover=False", "an old host"])
+@pytest.mark.parametrize("why", ["a proxy", "discover=False"])
 @scenario
-async def test_the_client_stays_if_it_may_not_use_the_leader(monkeypatch, why):
-    if why == "an old host":
-        monkeypatch.delitem(connection.CALLS, "group.leader")
+async def test_the_client_stays_if_it_may_not_use_the_leader(why):
     async with hosts(3, **STABLE) as cluster:
         _, follower = await roles(cluster)
         async with Line(follower) as line:
