@@ -12,7 +12,6 @@ from typing import Any
 
 from quorate.chaos.virtual import cluster
 from quorate.core.group import command_versions, group, time_keeper
-from quorate.core.group.command_versions import CommandVersions
 from quorate.hosts.runtime import upgrade_check
 
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
@@ -46,14 +45,3 @@ def lower_floor(monkeypatch, version):
     """
     for module in (command_versions, group, time_keeper, upgrade_check):
         monkeypatch.setattr(module, "COMMAND_VERSION_MIN", version)
-
-
-def add_old_member(monkeypatch, *, lacks):
-    """Make every host see a member "old" without a command version. Return what upgrades it."""
-    lacking = CommandVersions._lacking
-
-    def with_old_member(self, version):
-        return ["old"] if version >= lacks else lacking(self, version)
-
-    monkeypatch.setattr(CommandVersions, "_lacking", with_old_member)
-    return lambda: monkeypatch.setattr(CommandVersions, "_lacking", lacking)

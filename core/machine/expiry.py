@@ -5,7 +5,7 @@ A key has either a lease or a deadline, so both use the lease field of its recor
 attachments, after those of all leases, and ordered by time.
 
 Readers see `TTL_LEASE` in place of a deadline, and a put with `TTL_LEASE` keeps the key's expiry.
-Clients of earlier releases depend on that: their `update` writes back the lease that it has read.
+So an `update` can write back the lease that it has read.
 """
 
 from __future__ import annotations

@@ -8,8 +8,7 @@ import sys
 from pathlib import Path
 from zlib import crc32
 
-import cbor2
-
+from quorate.core import codec
 from quorate.core.machine.machine import Machine
 
 # The first releases have no such store, and `tests` names their own package.
@@ -22,7 +21,7 @@ def outcome_of(entries):
     store = DictStore()
     machine = Machine(store)
     results = [
-        _shortened(cbor2.dumps(machine.apply(index, 1, [batch])))
+        _shortened(codec.dumps(machine.apply(index, 1, [batch])))
         for index, batch in enumerate(entries, 1)
     ]
     machine.before_flush()
@@ -42,4 +41,4 @@ if __name__ == "__main__":
 
     assert Path(quorate.core.machine.__file__).is_relative_to(Path.cwd()), "the wrong tree"
     file = Path(sys.argv[1])
-    file.write_bytes(cbor2.dumps(outcome_of(cbor2.loads(file.read_bytes()))))
+    file.write_bytes(codec.dumps(outcome_of(codec.loads(file.read_bytes()))))

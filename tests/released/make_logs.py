@@ -12,8 +12,6 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-import cbor2
-
 from quorate.core import codec
 from quorate.core.machine import commands, ops
 from quorate.core.machine.jobs import job_commands as jobs
@@ -124,10 +122,10 @@ def log_of(scenario, version):
 
 def outcome_on(commit, entries):
     with tempfile.NamedTemporaryFile() as file:
-        Path(file.name).write_bytes(cbor2.dumps(entries))
+        Path(file.name).write_bytes(codec.dumps(entries))
         done = run_python(source_tree(commit), apply_log.__file__, file.name)
         assert done.returncode == 0, done.stderr
-        return cbor2.loads(Path(file.name).read_bytes())
+        return codec.loads(Path(file.name).read_bytes())
 
 
 def main():
@@ -136,7 +134,7 @@ def main():
         for scenario, versions in SCENARIOS.items():
             for version in versions:
                 entries = log_of(scenario, version)
-                data = cbor2.dumps([entries, outcome_on(releases[version], entries)])
+                data = codec.dumps([entries, outcome_on(releases[version], entries)])
                 member = tarfile.TarInfo(f"{scenario.__name__}-{version}")
                 member.size = len(data)
                 archive.addfile(member, io.BytesIO(data))

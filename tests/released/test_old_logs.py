@@ -8,15 +8,15 @@ import inspect
 import tarfile
 from importlib import import_module
 
-import cbor2
 import pytest
 
+from quorate.core import codec
 from tests.released.apply_log import outcome_of
 from tests.released.support import LOGS
 from tests.tidy.source import ROOT
 
 with tarfile.open(LOGS) as archive:
-    STORED = {member.name: cbor2.load(archive.extractfile(member)) for member in archive}
+    STORED = {member.name: codec.loads(archive.extractfile(member).read()) for member in archive}
 
 
 @pytest.mark.parametrize("name", STORED)

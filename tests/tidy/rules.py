@@ -46,7 +46,6 @@ RANKS = {
     "core/usage_warnings": 0.1,
     "core/pagination": 0.5,
     "core/prefix_index": 0,
-    "core/old_releases": 0.5,
     "core/error_logging": 0.5,
     "core/retry": 0.5,  # the links use its backoff
     "core/retry_policy": 1,

@@ -85,7 +85,7 @@ HONEST: list[tuple[Rule, str, str]] = [
     (rules.tasks_start_lazily, "hosts/host.py", "own_loop.create_task(work(), 'work')"),
     (rules.homes, "core/storage/lmdb_engine.py", "import lmdb"),
     (rules.homes, "tests/core/raft/contracts/test_s1.py", "import pysyncobj"),
-    (rules.no_matching_of_error_text, "core/old_releases.py", "old = 'no call' in str(error)"),
+    (rules.no_matching_of_error_text, "hosts/ai/budget.py", "old = 'no call' in str(error)"),
     (rules.no_matching_of_error_text, "hosts/host.py", "log(str(error))"),
     (rules.bans, "core/codec.py", "import re\nre.compile('x')"),
     (rules.absolute_imports, "hosts/host.py", "from quorate.core import errors"),

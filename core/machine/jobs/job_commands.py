@@ -1,4 +1,4 @@
-"""Builds the commands for job queues, which exist from version 6. `jobs.py` applies them.
+"""Builds the commands for job queues. `jobs.py` applies them.
 
 `now_ms` is the cluster time at which the command is proposed.
 """
@@ -17,7 +17,7 @@ from quorate.core.machine.jobs.stage_names import LIST_BYTES_MAX, PREFIX
 from quorate.core.value_checks import fits
 
 # --------------------------------------------------------------------------------------------------
-# Builds the commands for job queues, which exist from version 6. `jobs.py` applies them.
+# Builds the commands for job queues. `jobs.py` applies them.
 
 Command = tuple[Any, ...]
 

@@ -8,10 +8,8 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.machine.jobs import job_rows
-from quorate.core.machine.jobs.index import HEAD_READ_ROWS
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import (
-    PRIORITIES,
     JobRow,
     QueueRules,
     status_of,
@@ -166,25 +164,6 @@ class JobReads:
         """Return the number of jobs that can be taken now, for each stage that has any."""
         stages = self._table.queue(queue).stages
         return {number: stage.available for number, stage in stages.items() if stage.available}
-
-    def takeable(self, queue: str, stage: int) -> Iterator[str]:
-        """Iterate over the IDs of the jobs that can be taken now: by priority, key and age.
-
-        No command may be applied between the steps.
-        """
-        name, state = f"{queue}*".encode() + bytes((stage,)), self._table.queue(queue)
-        for priority in (bytes((at,)) for at in range(len(PRIORITIES))):
-            for digest in self._suffixes(job_rows.RING + name + priority):
-                line = job_rows.READY + name + digest + priority
-                holder = state.group(state.stages[stage], digest).holder
-                yield from map(bytes.decode, [holder] if holder else self._suffixes(line))
-
-    def _suffixes(self, prefix: bytes) -> Iterator[bytes]:
-        """Iterate over the rows of a ring or a line, without the prefix and the position."""
-        start = b""
-        while keys := self._table.index.keys(prefix, start, HEAD_READ_ROWS):
-            yield from (key[len(prefix) + 8 :] for key in keys)
-            start = keys[-1] + b"\0"
 
     def done_total(self, queue: str) -> int:
         """Return a count of finished jobs, for rates. It differs between hosts, and can restart."""

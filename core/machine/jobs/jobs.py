@@ -367,9 +367,7 @@ class JobApplier:
     ) -> JobRow | None:
         """Return a pipeline's job if the taker has its stage there. Otherwise move or delay it."""
         row = job[0]
-        if (
-            not take.stage_names
-        ):  # a take over HTTP or in an old log, for which the position decides
+        if not take.stage_names:  # over HTTP or in an old log, the position decides
             return row._replace(stage_names=())
         missing = self._table.missing_stages
         awaited = queue.name, dict(enumerate(names_of(*row.stage_names))).get(row.stage, row.stage)

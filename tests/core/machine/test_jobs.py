@@ -127,7 +127,7 @@ def test_a_job_holds_its_key_until_it_ends(end: str) -> None:
     put(harness, "x", key="other")
     assert take(harness, 5) == ["x"]
     harness.do(jc.sweep(NOW + 1000))
-    assert set(harness.machine.jobs.takeable("q", 0)) == {"a"}
+    assert harness.machine.jobs.ready("q") == {0: 1}
     assert take(harness, 1, id="b", revision=harness.machine.jobs.row("q", "b").revision) == []
     assert take(harness, 5) == ["a"]
     if end == "cancel":

@@ -17,7 +17,7 @@ LEASE = 7
 
 def started():
     harness = MachineHarness()
-    harness.run(c.tick(1, 1, 1000, 0, c.LARGE_VERSION), c.lease_grant(1000, LEASE))
+    harness.run(c.tick(1, 1, 1000, 0, 7), c.lease_grant(1000, LEASE))
     return harness
 
 
