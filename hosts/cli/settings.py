@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import argparse
-import codecs
 import os
 from typing import Any, cast
 
@@ -135,7 +134,7 @@ def read_secret(path: str) -> str:
     """Return a secret file's stripped text, or its hex if it is binary. Raises `ConfigError`."""
     data = read_secret_file(path, "secret")
     # Text in a wider encoding must not pass for random bytes, which have few zeros.
-    if data.startswith((codecs.BOM_LE, codecs.BOM_BE)) or data.count(0) > len(data) / 4:
+    if data.count(0) > len(data) / 4:
         raise not_utf8(f"the secret file {path}")
     try:
         text = decode_utf8(data).strip()

@@ -140,11 +140,12 @@ def test_a_file_is_refused_with_the_cause(tmp_path: Path, line: bytes, why: str)
     assert "hush" not in str(refused.value).replace(str(tmp_path), "")
 
 
-def test_a_secret_may_be_random_bytes(tmp_path: Path) -> None:
-    file, data = tmp_path / "secret", bytes((0, *range(121, 152)))
+@pytest.mark.parametrize("start", [b"\0", b"\xff\xfe", b"\xfe\xff", b"\xef\xbb\xbf"])
+def test_a_secret_may_be_random_bytes(tmp_path: Path, start: bytes) -> None:
+    file, data = tmp_path / "secret", start + bytes(range(121, 152))
     file.write_bytes(data)
     assert read_secret(str(file)) == data.hex()
-    file.write_bytes(data[:10])
+    file.write_bytes(data[-10:])
     with pytest.raises(ConfigError, match=r"has 10 bytes.*token_urlsafe"):
         read_secret(str(file))
 
