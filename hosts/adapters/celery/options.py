@@ -1,10 +1,9 @@
 # pyright: basic
-"""The table of Celery's broker and backend options. Each works, is not needed, or is reported."""
+"""The table of Celery's broker and backend options. Each works, is not needed, or is refused."""
 
 from __future__ import annotations
 
 import ssl
-import warnings
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -19,17 +18,17 @@ ACCEPTED: Final = """max_retries interval_start interval_step interval_max conne
     retry_on_timeout retry_policy additional_connection_errors max_connections client_name
     polling_interval confirm_publish sep fanout_patterns body_encoding"""
 """The transport options that work or are not needed. Unlisted settings are accepted too."""
-REFUSED: Final = "global_keyprefix fanout_prefix broker_vhost redis_db"
-"""If these were ignored, applications would run each other's tasks."""
 UNSUPPORTED: Final = {
-    "separate applications by namespace, as in quorate://host:port/NAMESPACE": REFUSED,
+    "separate applications by namespace, as in quorate://host:port/NAMESPACE": (
+        "global_keyprefix fanout_prefix broker_vhost redis_db"
+    ),
     "bind a queue for each routing key": "deadletter_queue",
     "put a token into the URL": "broker_login_method redis_backend_credential_provider",
     "use task priorities 0, 3 and 6": "priority_steps",
     "give urgent tasks their own worker, or use one queue with priorities": "queue_order_strategy",
     "set task_acks_late and worker_prefetch_multiplier = 1": "worker_disable_prefetch",
 }
-"""Settings and transport options, by the advice with which they are reported."""
+"""Settings and transport options, by the advice with which they are refused."""
 ADVICE: Final = {name: advice for advice, names in UNSUPPORTED.items() for name in names.split()}
 DEFAULTS: Final = {
     "broker_vhost": "/",
@@ -42,15 +41,12 @@ DEFAULTS: Final = {
 
 
 def check(options: Mapping[str, Any]) -> None:
-    """Warn of unsupported and unknown options. Raises `ConfigError` for those in `REFUSED`."""
+    """Raise `ConfigError` if an unsupported or unknown option is set."""
     for name, value in options.items():
         text = str(list(value) if isinstance(value, tuple | range) else value)
         if value and text != DEFAULTS.get(name) and name not in ACCEPTED.split():
             advice = ADVICE.get(name, "see the table of options in quorate's guide to Celery")
-            message = f"quorate:// does not support {name}: remove it, and {advice}"
-            if name in REFUSED.split():
-                raise ConfigError(message)
-            warnings.warn(message, stacklevel=1)
+            raise ConfigError(f"quorate:// does not support {name}: remove it, and {advice}")
 
 
 def broker_address(connection: Any) -> Address:

@@ -62,9 +62,6 @@ def test_an_option_is_refused_if_the_table_says_so(name):
     settings = {name: "x"} if is_setting else {"broker_transport_options": {name: "x"}}
     if name in HARMLESS:
         assert start(**settings) == start()
-    elif name not in ("global_keyprefix", "fanout_prefix", "broker_vhost", "redis_db"):
-        with pytest.warns(UserWarning, match=name):
-            assert start(**settings) == start()
     else:
         with pytest.raises((quorate.ConfigError, SystemExit), match=name):
             start(**settings)
