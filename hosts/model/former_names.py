@@ -117,7 +117,7 @@ def common_name(names: tuple[str, ...], hosts: Iterable[Collection[str]]) -> str
     Returns:
         The newest name that all hosts accept, or the current name if there is none.
     """
-    usable = names
+    usable: tuple[str, ...] = names
     for accepted in hosts:
         usable = tuple(name for name in usable if name in accepted)
     return (usable or names)[0]
