@@ -209,7 +209,7 @@ async def stop_ever_later(monkeypatch, user, host):
     async def slowly(transcript, successor=None):
         if successor and "unfinished" not in successor:
             storing.put_nowait(next(by_question(messages_of(successor)))[0])
-            await pause(0.06)
+            await pause(0.08)
         return await clear_draft(transcript, successor)
 
     monkeypatch.setattr(Transcript, "clear_draft", slowly)
