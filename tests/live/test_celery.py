@@ -314,16 +314,6 @@ def test_a_result_finishes_its_job_only_if_it_is_stored_and_nothing_follows(site
     site.cluster.kv.namespace("shop").delete_prefix("chords/part/")
 
 
-def test_a_result_is_stored_alone_if_a_host_cannot_finish_its_job(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(site.app.backend._link, "finishes_jobs_from", 0.0)
-    monkeypatch.setattr("quorate.core.machine.ops.JOB_FINISH", 250)  # which no host knows
-    assert store_for_a_job(site, "alone", 1) == "running"
-    assert site.app.AsyncResult("alone").get(WAIT_S) == 1
-    assert site.app.backend._link.finishes_jobs_from > time.monotonic()
-
-
 @pytest.mark.parametrize("queue", POOLS)
 def test_a_job_is_done_when_its_result_is_but_not_before_its_task(site: Site, queue: str) -> None:
     name, jobs = f"claim-{queue}", site.cluster.queue(f"shop.{queue}")

@@ -39,8 +39,6 @@ from quorate.hosts.adapters.kv_helpers import TTL_S_MIN, TXN_WRITES_MAX, transac
 TASK_ID_BYTES_MAX: Final = 255
 INTERVAL_S: Final = 0.5
 """How often a wait calls Celery's `on_interval`. A result ends the wait at once."""
-OLD_HOST_S: Final = 60.0
-"""How long results are stored alone after a host has refused to finish a job."""
 RECENT_S: Final = 5.0
 """The host reads its history for a watch that starts in the past, so that start must be recent."""
 SENT_TASKS_MAX: Final = 1000
@@ -139,7 +137,7 @@ class Backend(BackendBase):
         if state == states.FAILURE and self.app.conf.result_failure_expires is not None:
             seconds = self.prepare_expires(self.app.conf.result_failure_expires)
         elif getattr(request, "chord", None):
-            seconds = self.chord_result_expires  # earlier releases read it when the chord ends
+            seconds = self.chord_result_expires  # as in Celery's own backends
         write, unchanged = put(key, self.encode(meta), ttl=_ttl(seconds)), ~exists(key)
         job = getattr(request, "finished_job", None) if state == states.SUCCESS else None
         call = self._call if request is None else self._insist
@@ -153,15 +151,9 @@ class Backend(BackendBase):
             unchanged = ~exists(key) if stored is None else revision(key) == stored.revision
 
     async def _commit_result(self, test: If, write: Any, job: Any, kv: quorate.KV) -> Any:
-        """Write a result if `test` holds, and finish its job if the cluster can do both at once."""
-        link, read = self._link, Else(get(write.key))
-        if job is None or time.monotonic() < link.finishes_jobs_from:
-            return await kv.txn(test, Then(write), read)
-        with suppress(quorate.UsageError):
-            return await kv.txn(test, Then(write, finish_job(*job)), read)
-        done = await kv.txn(test, Then(write), read)  # raises again if the result was at fault
-        link.finishes_jobs_from = time.monotonic() + OLD_HOST_S
-        return done
+        """Write a result if `test` holds, and finish its job in the same transaction."""
+        writes = [write] if job is None else [write, finish_job(*job)]
+        return await kv.txn(test, Then(*writes), Else(get(write.key)))
 
     # --- waiting ----------------------------------------------------------------------------------
 

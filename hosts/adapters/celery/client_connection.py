@@ -146,8 +146,6 @@ class Link:
         self.rows = Rows(self.client, address.namespace, address.timeout)
         self.on_exit: set[Callable[[], object]] = set()
         """Called on the loop before the client stops."""
-        self.finishes_jobs_from = 0.0
-        """The monotonic time until which results do not finish jobs, because a host refused."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._queues: dict[str, quorate.Queue[Any]] = {}
         self._batch: deque[Callable[[], object]] = deque()
