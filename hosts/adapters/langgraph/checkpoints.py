@@ -43,6 +43,8 @@ RECORD: Final = "~"
 GAP: Final = "gap"
 """Ends the key that marks where a series of trimmed checkpoints starts. Its value is an empty list,
 so that it also reads as a record of no writes."""
+FIRST_ID: Final = "!"
+"""Sorts before every checkpoint ID."""
 
 Serialized = tuple[str, bytes]
 Value = tuple[Any, str, bytes, bytes]
@@ -298,11 +300,7 @@ class Checkpoints:
         async for group in self.newest_first(prefix, after):
             if group.stored or group.starts_gap:
                 return not group.visible
-        # Earlier releases mark no gaps, but leave an oldest checkpoint that has had ancestors.
-        async for row in self.keys.scan(prefix):
-            if row.key.endswith((RECORD, GAP)):
-                return row.key.endswith(RECORD) and row.value["depth"] > 0
-        return False
+        return await starts_with_unmarked_gap(self.keys, prefix)
 
     async def threads(self) -> AsyncIterator[str]:
         """Yield the prefix of every thread."""
@@ -358,3 +356,22 @@ class Checkpoints:
         puts = [put(new + key.removeprefix(old), value) for key, value in rows.items()]
         for batch in batches(puts):
             await self.keys.write([*batch, *self.renewal(new)])
+
+
+# --------------------------------------------------------------------------------------------------
+# Namespaces that 0.1.0 trimmed. It marked no gaps, but left an oldest checkpoint with ancestors.
+
+
+async def starts_with_unmarked_gap(keys: KvPort, prefix: str) -> bool:
+    """Return whether 0.1.0 has deleted the first checkpoints of a namespace."""
+    async for row in keys.scan(prefix):
+        if row.key.endswith((RECORD, GAP)):
+            return row.key.endswith(RECORD) and row.value["depth"] > 0
+    return False
+
+
+def unmarked_gap_key(oldest: CheckpointRows) -> str | None:
+    """Return the key for the mark of a gap that 0.1.0 began at an unknown ID, if there is one."""
+    if oldest.stored and oldest.stored["depth"] and not oldest.starts_gap:
+        return f"{oldest.prefix.removesuffix(oldest.id + ' ')}{FIRST_ID} {GAP}"
+    return None

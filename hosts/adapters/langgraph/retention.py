@@ -23,12 +23,11 @@ from quorate.hosts.adapters.langgraph.checkpoints import (
     chunks_of,
     expiry_keys,
     read_groups,
+    unmarked_gap_key,
 )
 from quorate.hosts.adapters.langgraph.kv_port import KvPort, batches, digest
 
 SWEEP_THREADS_MAX: Final = 100
-FIRST_ID: Final = "!"
-"""Sorts before every checkpoint ID."""
 Choose = Callable[[list[CheckpointRows], set[str]], Iterable[CheckpointRows]]
 """Selects the checkpoints to keep from the visible ones of a namespace, given oldest first. It also
 receives the result of `_replay_points`."""
@@ -104,20 +103,14 @@ def _plan(
             if group.id not in chosen:
                 (hide if group.id in needed else doomed).append(group)
                 if previous is None or previous in chosen:
-                    gaps[_gap_key(group, is_oldest=previous is None)] = group
+                    key = unmarked_gap_key(group) if previous is None else None
+                    gaps[key or group.prefix + GAP] = group
             previous = group.id
     return doomed[::-1], hide, gaps
 
 
 def _namespace(group: CheckpointRows) -> str:
     return group.prefix.split("/")[3]
-
-
-def _gap_key(group: CheckpointRows, *, is_oldest: bool) -> str:
-    if is_oldest and group.stored and group.stored["depth"] and not group.starts_gap:
-        # An earlier release began this gap, at an unknown ID.
-        return f"{group.prefix.removesuffix(group.id + ' ')}{FIRST_ID} {GAP}"
-    return group.prefix + GAP
 
 
 async def trim(keys: KvPort, home: str, prefix: str, choose: Choose, *, undo: bool = False) -> None:
