@@ -52,7 +52,8 @@ from quorate.hosts.agents.runs import proxy_interceptor
 from quorate.hosts.agents.runs.concurrency_slots import Admissions
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.local_runs import LocalRuns
-from quorate.hosts.agents.runs.retention import OrphanedRuns, RunCollector
+from quorate.hosts.agents.runs.old_runs import IndexingRunCollector
+from quorate.hosts.agents.runs.retention import OrphanedRuns
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates
@@ -209,7 +210,7 @@ class AgentComponents:
         self.runs, self.calls.runs = Runs(*run_parts), Runs(*run_parts, starts_children=True)
         self.job_outbox = JobOutbox(context, queues)
         self.admissions = Admissions(context)
-        self.run_collector = RunCollector(context)
+        self.run_collector = IndexingRunCollector(context)
         self.orphaned_runs = OrphanedRuns(context)
         self.ownership = Ownership(context, self.bindings, this_host)
         self.restarts = Restarts(

@@ -21,6 +21,7 @@ from quorate.core.errors import UsageError
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
 from quorate.hosts.agents.runs.concurrency_keys import holder_awaits
+from quorate.hosts.agents.runs.old_runs import made_call_without_row
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
@@ -385,8 +386,7 @@ class BodyScope:
         name = self._position(label)
         if LINK + name in self._rows or self._body.is_recorded(name):
             return True
-        # An earlier release made this call without a row, and a step in its place would not fit.
-        if self._run.predates_links and self._body.history.not_reached():
+        if made_call_without_row(self._run, self._body.history):
             self._take(label, name)  # later calls keep their names
             return False
         return True

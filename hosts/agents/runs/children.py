@@ -21,6 +21,7 @@ from quorate.core.tasks import retrieve_error, shield, start_task
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
 from quorate.hosts.agents.runs import child_links
 from quorate.hosts.agents.runs.child_links import Link
+from quorate.hosts.agents.runs.old_runs import parent_matches
 from quorate.hosts.agents.runs.retention import is_being_deleted
 from quorate.hosts.agents.runs.retry_plan import retry_writes, steps_of
 from quorate.hosts.agents.runs.reused_ids import has_other_arguments
@@ -274,7 +275,7 @@ class Children:
         child = None if record is None else read_run(record.value)
         if child is not None and call.method:
             self._runs.check_same(link.child, child, link.agent, call.method)
-        if child is not None and not self._is_mine(link.child, child):
+        if child is not None and not parent_matches(parent, link.child, child):
             link = link._replace(detached=True, independent=False)
         link = link._replace(path=self.paths.get(name, link.path))
         link = link._replace(at_ms=self.journal.now_ms(), moved_to=self.moved_to.get(name, ""))
@@ -317,11 +318,6 @@ class Children:
         if WARNING not in journal.steps:
             await journal.keep_step(WARNING, journal.plain_row(codec.encode_value(warning)))
         self._context.on_problem(f"run {journal.id!r}: {warning}")
-
-    def _is_mine(self, id_: str, child: RunRow) -> bool:
-        """Earlier releases stored no parent, but a step's request ID starts with the run's ID."""
-        parent = self.journal.id
-        return child.parent[0] == parent if child.parent else id_.startswith(f"{parent}/")
 
     async def _retry(
         self, record: KvRecord, link: Link, body: bytes, same: list[Command], put: Command

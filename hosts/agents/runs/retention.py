@@ -63,10 +63,6 @@ RETENTION_MIN_S: Final = 60.0
 RETENTION_MAX_S: Final = 100 * 365 * 86_400.0
 SETTINGS: Final = "quorate.runs.settings"
 RETENTION_KEY: Final = "retention"
-INDEX_AGAIN_S: Final = 86_400.0
-"""The interval of a slow pass that indexes the ended runs that 0.1.0 stored without an index."""
-INDEX_PAGES_MAX: Final = 50
-"""The pages of that pass in one round."""
 DELETES_AT_ONCE: Final = 100
 """The writes of one transaction."""
 TRANSACTIONS_AT_ONCE: Final = 3
@@ -101,6 +97,11 @@ def _ended_key(ended_ms: int, id_: str) -> str:
 def indexing(id_: str, run: RunRow) -> Command:
     """Return the write that adds an ended run to the index."""
     return commands.put(_ended_key(run.changed_ms, id_), codec.dumps(None), ns=ENDED)
+
+
+def is_indexed(machine: Machine, id_: str, run: RunRow) -> bool:
+    """Return whether the index lists an ended run."""
+    return machine.kv_get(_ended_key(run.changed_ms, id_), ENDED) is not None
 
 
 def retention_s(machine: Machine) -> float:
@@ -176,14 +177,8 @@ class RunCollector(RunCleanup):
 
     def __init__(self, context: AgentContext) -> None:
         super().__init__(context, "collect runs")
-        self._runs_from = ""
-        self._index_at = 0.0
 
     async def _round(self) -> None:
-        for _ in range(INDEX_PAGES_MAX):
-            if self._group.clock.monotonic() < self._index_at or not await self._index_page():
-                break
-            await asyncio.sleep(0)
         start = ""
         while self._group.leads and not self._group.time.is_stale:
             retention_ms = int(retention_s(self._group.machine) * 1000)
@@ -197,22 +192,6 @@ class RunCollector(RunCleanup):
                 await asyncio.sleep(0)
             if not all(await asyncio.gather(*map(self._propose, ready))):
                 return
-
-    async def _index_page(self) -> bool:
-        machine = self._group.machine
-        page = machine.kv_range(start=self._runs_from, ns=RUNS, limit=DELETES_AT_ONCE)
-        missing = [
-            indexing(row.key, run)
-            for row in page
-            if (run := read_run(row.value)).status in OVER
-            and machine.kv_get(_ended_key(run.changed_ms, row.key), ENDED) is None
-        ]
-        if missing and not await self._propose(commands.txn([], missing)):
-            return False
-        self._runs_from = page[-1].key + "\0" if len(page) == DELETES_AT_ONCE else ""
-        if not self._runs_from:
-            self._index_at = self._group.clock.monotonic() + INDEX_AGAIN_S
-        return True
 
     def _deletions(self, start: str, stop: str) -> Iterator[Command]:
         """Yield transactions for a range of the index. They can be applied in any order."""

@@ -23,6 +23,7 @@ from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.runs.call_scopes import BodyScope
+from quorate.hosts.agents.runs.old_runs import skips_needless_timers
 from quorate.hosts.agents.runs.replay.asyncio_internals import check_asyncio
 from quorate.hosts.agents.runs.replay.history import History, labels
 from quorate.hosts.agents.runs.replay.interface import Executor, Outcome
@@ -385,8 +386,8 @@ class Body:
         if not is_done:
             return self.sequencer.recorded_timeout(seconds)
         # No row says whether this call set a timer, and later timers are numbered after it. So it
-        # always sets one, except in the runs of earlier releases.
-        return seconds if self._run.predates_links else max(seconds, TIMEOUT_MIN_S)
+        # always sets one.
+        return seconds if skips_needless_timers(self._run) else max(seconds, TIMEOUT_MIN_S)
 
     def patched(self, name: str, caller: CodeType) -> bool:
         """See `quorate.patched`."""

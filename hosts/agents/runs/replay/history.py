@@ -159,7 +159,7 @@ class History:
         return not is_due and (row.path[0] != path[0] if row.path else self._lacks_path(name, row))
 
     def _lacks_path(self, name: str, row: StepRow) -> bool:
-        """Whether only its duration and `asked` identify a wait that an earlier release recorded.
+        """Whether only its duration and `asked` identify a wait that was recorded before 0.3.0.
 
         Without real I/O, the same code makes that wait after the same result again.
         """
