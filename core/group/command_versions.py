@@ -5,7 +5,8 @@ once every member has announced that it supports it, and no operator has postpon
 records the version permanently, and connections from older hosts are rejected.
 
 `COMMAND_VERSION_MIN` is the floor. A host below it is always rejected, and a leader raises an older
-state to it without waiting for absent members.
+state to it without waiting for absent members, unless one that is connected runs the previous
+release.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class CommandVersions:
         peers: Returns the IDs of the other members, except initial hosts that have never arrived.
         about: Returns the latest handshake fields of a peer.
         runs_previous: Returns whether a peer is connected and runs `PREVIOUS_RELEASE`.
-        is_raise_postponed: Whether this host, as the leader, found that it may not raise the state
+        is_raise_blocked: Whether this host, as the leader, found that it may not raise the state
             to the floor.
         rejected: The hosts whose release cannot apply this group's log, each with the reason.
         on_rejected: Called when a host is added to `rejected`.
@@ -79,7 +80,7 @@ class CommandVersions:
         self.peers: Callable[[], Sequence[str]] = tuple[str, ...]
         self.about: Callable[[str], PeerMetadata] = lambda peer: {}
         self.runs_previous: Callable[[str], bool] = lambda peer: False
-        self.is_raise_postponed = False
+        self.is_raise_blocked = False
         self.rejected: dict[str, str] = {}
         self.on_rejected: Callable[[], object] = tuple[str, ...]
         self.switched = AppliedSignal(asyncio.Future)
@@ -126,6 +127,9 @@ class CommandVersions:
         """Return what the operator must do before the group can use `version`, or "" if nothing."""
         if self._group.machine.command_version >= version:
             return ""
+        # Below the floor, only a member that could still be rolled back is a reason to wait.
+        if version == COMMAND_VERSION_MIN and not any(map(self.runs_previous, self.peers())):
+            return ""
         if lacking := self._lacking(version):
             return f"start or upgrade {', '.join(lacking)}"
         return "run `quorate upgrade finalize`" if self._is_postponed(version) else ""
@@ -140,9 +144,6 @@ class CommandVersions:
         return [peer for peer in self.peers() if _supported(self.about(peer)) < version]
 
     def _is_postponed(self, version: int) -> bool:
-        # Below the floor, a postponement only protects the hosts that could still be rolled back.
-        if version == COMMAND_VERSION_MIN and not any(map(self.runs_previous, self.peers())):
-            return False
         members = (self._group.host_id, *self.peers())
         limits = [self._about(host).get(COMMANDS_MAX) for host in members]
         postponed, stored_limit = self._stored(POSTPONED_KEY) or (0, None)
@@ -221,8 +222,7 @@ class CommandVersions:
 
 def why_too_old(peer: str, about: PeerMetadata) -> str:
     """Return why a host that announces `about` is below the floor, or "" if it is not."""
-    supported = about.get(COMMANDS)
-    if type(supported) is int and supported >= COMMAND_VERSION_MIN:
+    if _supported(about) >= COMMAND_VERSION_MIN:
         return ""
     return (
         f"host {peer} runs a release before {PREVIOUS_RELEASE}, which cannot work with quorate "
@@ -237,5 +237,6 @@ def runs_previous(mesh: Links, peer: str) -> bool:
 
 
 def _supported(about: PeerMetadata) -> int:
-    """Return a member's newest command version. One that was not heard from counts as the floor."""
-    return int(about.get(COMMANDS, COMMAND_VERSION_MIN))
+    """Return the newest command version that a host has announced, or 0."""
+    version = about.get(COMMANDS)
+    return version if type(version) is int else 0

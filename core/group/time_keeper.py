@@ -308,7 +308,7 @@ class TimeKeeper:
         group = self._group
         version = group.versions.next_version()
         if not version and group.machine.command_version < COMMAND_VERSION_MIN:
-            group.versions.is_raise_postponed = True  # any batch would prevent the rollback
+            group.versions.is_raise_blocked = True  # any batch would prevent the rollback
             return
         group.versions.use(version)
         command = commands.tick(self._term, era, ms, offset_ms, version)

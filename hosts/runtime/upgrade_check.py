@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from quorate.core.clock import Scheduler
 from quorate.core.errors import QuorateError, Unavailable, WrongDataFolder
@@ -27,6 +27,7 @@ from quorate.core.raft.journal import Journal
 from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.mesh import Mesh
 from quorate.core.wire.mesh_interface import Links
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.datadir.folder import read_log
 from quorate.hosts.membership.addresses import OwnAddress, peer_addresses
 from quorate.hosts.runtime.dependencies import HostDependencies
@@ -39,27 +40,43 @@ ASK_TIMEOUT_S: Final = 5.0
 ASK_AGAIN_S: Final = 0.1
 
 
+class StoredMember(NamedTuple):
+    """What a host needs from its data folder in order to connect to the other members."""
+
+    host_id: str
+    peers: dict[str, str]
+    about: PeerMetadata
+
+
+def member_below_floor(host_id: str, data: Path, settings: Settings) -> StoredMember | None:
+    """Return the member that a folder stores, if it has peers and may be below the floor."""
+    with suppress(QuorateError), read_log(data) as log:  # the opening reports an unusable folder
+        if log is None or log.lmdb.store.command_version >= COMMAND_VERSION_MIN:
+            return None
+        journal = Journal(log)
+        members = peer_addresses(host_id, journal.configuration_at(journal.last_index)[1])
+        peers = {peer: at for peer, at in members.items() if at}
+        peers |= {peer: at for peer, at in settings.listed_peers.items() if peer in members}
+        about = {
+            **command_versions.ANNOUNCEMENT,
+            **OwnAddress(host_id, settings, data).about(),
+            "folder": log.identity.get("folder", ""),
+            "group": journal.group,
+        }
+        return StoredMember(host_id, peers, about) if peers else None
+    return None
+
+
 async def check_before_opening(
-    host_id: str, data: Path, settings: Settings, listen: str, dependencies: HostDependencies
+    member: StoredMember, settings: Settings, listen: str, dependencies: HostDependencies
 ) -> None:
-    """Ask the cluster for its version if the folder is below the floor. Nothing is written.
+    """Ask the cluster for its version, without writing anything.
 
     Raises:
         WrongDataFolder: The cluster's upgrade is not finalized.
         ConfigError: An address or a certificate cannot be used.
     """
-    peers: dict[str, str] = {}
-    about = {**command_versions.ANNOUNCEMENT}
-    with suppress(QuorateError), read_log(data) as log:  # the opening reports an unusable folder
-        if log is not None and log.lmdb.store.command_version < COMMAND_VERSION_MIN:
-            journal = Journal(log)
-            members = peer_addresses(host_id, journal.configuration_at(journal.last_index)[1])
-            peers = {peer: at for peer, at in members.items() if at}
-            peers |= {peer: at for peer, at in settings.listed_peers.items() if peer in members}
-            about |= {"folder": log.identity.get("folder", ""), "group": journal.group}
-            about |= OwnAddress(host_id, settings, data).about()
-    if not peers:
-        return
+    host_id, peers, about = member
     loop, clock = asyncio.get_running_loop(), dependencies.clock
     deadlines = Deadlines(clock, cast(Scheduler, loop))
     mesh = Mesh(
@@ -111,7 +128,7 @@ async def check_until_raised(
     """Call `on_refused` if the cluster turns out to wait for `quorate upgrade finalize`."""
     try:
         while (version := group.machine.command_version) < COMMAND_VERSION_MIN:
-            if group.versions.is_raise_postponed:
+            if group.versions.is_raise_blocked:
                 raise _refusal(group.host_id, version)
             if group.leader is not None and command_versions.runs_previous(mesh, group.leader):
                 await _confirms_floor(group.requests, group.leader)

@@ -1,8 +1,13 @@
 """This release joins a real cluster of the previous one only once that upgrade is finalized."""
 
+import asyncio
+import socket
+
 import pytest
 
+import quorate
 from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE
+from quorate.core.wire.address import parse
 from tests.live.mixed_cluster import MixedCluster
 from tests.live.releases import COMMAND_VERSIONS, PREVIOUS, file_contents, source_tree
 from tests.tidy.source import ROOT
@@ -53,13 +58,30 @@ def test_a_rolling_upgrade_is_refused_until_the_previous_one_is_finalized(cluste
     cluster.start("a", ROOT, POSTPONED)
     assert version_seen_by(cluster, "a") == COMMAND_VERSION_MIN
     cluster.start("d", ROOT, "--join")
-    cluster.succeed("member", "add", "d", cluster.peers["d"], via="b")
+    cluster.succeed("member", "add", "d", cluster.peers["d"], "--request-id=d", via="b")
     assert version_seen_by(cluster, "d") == COMMAND_VERSION_MIN
+
+
+async def stop_while_asking(cluster):
+    """Stop host `a` while it waits for a leader's answer. That must free its port at once."""
+    peers = {name: cluster.peers[name] for name in "abc"}
+    before = file_contents(cluster.folder / "a")
+    host = quorate.Host("a", data=cluster.folder / "a", peers=peers)
+    starting = asyncio.create_task(host.start())
+    await asyncio.sleep(0)
+    with pytest.raises(quorate.Timeout):
+        await host.ready(0.05)
+    assert host.status()["state"] == "starting"
+    await host.stop()
+    socket.create_server(parse(peers["a"])).close()
+    await starting
+    assert file_contents(cluster.folder / "a") == before
 
 
 def test_a_host_that_finds_no_leader_is_refused_after_the_election(cluster):
     start_and_write(cluster, source_tree(PREVIOUS), POSTPONED)
     cluster.stop("ab")
+    asyncio.run(stop_while_asking(cluster))
     cluster.start("a", ROOT)
     assert is_refused(cluster, "a"), cluster.log("a")
     cluster.stop("c")

@@ -95,10 +95,17 @@ async def test_a_member_that_missed_the_raise_catches_up():
         assert await late.kv.increment("new", timeout=30) == 3
 
 
-async def test_a_leader_does_not_overrule_a_postponement_while_the_previous_release_runs(
-    monkeypatch,
+@pytest.mark.parametrize("obstacle", ["a postponement", "an absent member", "an older member"])
+async def test_a_leader_does_not_raise_the_state_where_the_previous_release_would_not(
+    monkeypatch, obstacle
 ):
+    if obstacle != "a postponement":
+        monkeypatch.setattr(CommandVersions, "store_postponement", lambda _: pause(0))
     async with stopped_old_cluster(3) as cluster:
+        if obstacle != "an absent member":
+            is_older = obstacle == "an older member"
+            announce(monkeypatch, "b", {COMMANDS: OLD_VERSION} if is_older else {})
+            await cluster.restart("b", election_min_s=30, election_max_s=60)
         announce(monkeypatch, "c", {RELEASE: PREVIOUS_RELEASE})
         previous = await cluster.restart("c", election_min_s=30, election_max_s=60)
         host = await cluster.restart("a")
