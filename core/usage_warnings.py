@@ -11,7 +11,7 @@ import sys
 from collections import Counter
 from collections.abc import Hashable
 from enum import Enum
-from typing import Final
+from typing import Any, Final, cast
 
 from quorate.core.errors import UsageError
 
@@ -44,21 +44,24 @@ def check_untyped_read(value: object, default: object, what: str) -> None:
     member is a sentinel, and the members of a `StrEnum` or an `IntEnum` equal their values.
     """
     kind = type(default)
-    if issubclass(kind, Counter) and isinstance(value, dict):
-        remedy = "pass default={}, and convert the result with Counter()"
-    elif (
-        issubclass(kind, Enum)
-        and not issubclass(kind, str | int)
-        and len(kind) > 1
-        and any(member.value == value for member in kind)
-    ):
-        remedy = f"pass type={kind.__name__}, or a plain value as the default"
+    if issubclass(kind, Counter):
+        is_plain_form = isinstance(value, dict)
     else:
-        return
-    raise UsageError(
-        f"{what} would be read as the plain value {value!r:.60}, although its default is a "
-        f"{kind.__name__}: {remedy}"
-    )
+        is_enum = issubclass(kind, Enum) and not issubclass(kind, str | int) and len(kind) > 1
+        is_plain_form = is_enum and _is_member_value(kind, value)
+    if is_plain_form:
+        raise UsageError(
+            f"{what} would be read as the plain value {value!r:.60}, although its default is a "
+            f"{kind.__name__}: pass a plain default, and convert the result with {kind.__name__}()"
+        )
+
+
+def _is_member_value(enum: Any, value: Any) -> bool:
+    try:
+        enum(tuple(cast("list[object]", value)) if isinstance(value, list) else value)
+    except (ValueError, TypeError):
+        return False
+    return True
 
 
 def warn_of_reused_id(what: str, request_id: str) -> None:

@@ -58,7 +58,7 @@ class ClusterTime:
 
     @property
     def has_begun(self) -> bool:
-        """False until every member supports cluster time and the leader has started it."""
+        """False until this host has learned of the group's first tick."""
         return bool(self._era or self._record().era)
 
     @property

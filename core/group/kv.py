@@ -592,8 +592,8 @@ class KV:
 
         Raises:
             WrongType: The value does not match `type`.
-            UsageError: `default` is an enum member or a `Counter`, and the value would need `type`
-                to be one too.
+            UsageError: `default` is an enum member or a `Counter`, and the value would be returned
+                in its plain form.
             Unreadable: This host cannot decode the value.
             Unavailable: The cluster did not answer in time.
         """

@@ -1,7 +1,7 @@
 """What equal values may differ in: the order of a dict in an object, and a model's unset fields.
 
 `serialize.py` omits both, so that equal values have one plain form. This module adds them to that
-form, and `core/codec.py` writes them as marks that earlier releases ignore. Programs only ever see
+form, and `core/codec.py` writes them as marks that other decoders ignore. Programs only ever see
 ordinary dicts and strings, never the classes below.
 """
 

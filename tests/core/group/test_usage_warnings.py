@@ -2,7 +2,7 @@
 
 from collections import Counter
 from decimal import Decimal
-from enum import Enum, StrEnum
+from enum import Enum, Flag, StrEnum
 
 import pytest
 
@@ -81,10 +81,21 @@ def test_a_mistake_is_reported_once(words, usage_log):
     assert words in text
 
 
+Access = Flag("Access", "READ WRITE")
+Corner = Enum("Corner", {"FIRST": (0, 0), "LAST": (1, 1)})
+
+
+async def read_back(host, value, default):
+    await host.kv.put("other", value)
+    return await host.kv.get("other", default=default)
+
+
 UNTYPED_READS = {
-    "key 'key' .* 'new'.* pass type=Status": lambda host: host.kv.get("key", default=Status.PAID),
+    "key 'key' .* 'new'.* with Status": lambda host: host.kv.get("key", default=Status.PAID),
     "default is a Counter": lambda host: host.kv.get("counts", default=Counter()),
-    "pass type=Status": lambda host: host.agents.get(Holder, "holder").read(False),
+    "default is a Status": lambda host: host.agents.get(Holder, "holder").read(False),
+    "default is a Access": lambda host: read_back(host, Access.READ | Access.WRITE, Access.READ),
+    "default is a Corner": lambda host: read_back(host, Corner.LAST, Corner.FIRST),
 }
 
 
