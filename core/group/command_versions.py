@@ -226,8 +226,8 @@ def why_too_old(peer: str, about: PeerMetadata) -> str:
         return ""
     return (
         f"host {peer} runs a release before {PREVIOUS_RELEASE}, which cannot work with quorate "
-        f"{VERSION}: upgrade the whole cluster to {PREVIOUS_RELEASE} first, or stop all hosts and "
-        f"start them on {VERSION}"
+        f"{VERSION}: put the old release back on the hosts that run {VERSION} and upgrade the "
+        f"whole cluster to {PREVIOUS_RELEASE} first, or stop all hosts and start them on {VERSION}"
     )
 
 

@@ -107,6 +107,11 @@ class Findings:
         relays += [one for one in self.talks_with(host) if one != self.host]
         return next((by for by in relays if (by, host) not in self.tried), None)
 
+    def rejection_of(self, host: str) -> str:
+        """Return why the release of `host` cannot connect and what to do, or "" if it can."""
+        reasons = (report.get("rejected", {}).get(host) for report in self.reports.values())
+        return next(filter(None, reasons), "")
+
     def version(self, host: str) -> str | None:
         """Return a member's release: from its report, or as it last announced it."""
         announced = {member["id"]: member["version"] for member in self.own["members"]}
@@ -405,7 +410,7 @@ def _of_the_group(found: Findings) -> Iterator[DetectedProblem]:
         )
         action = "Free disk space on" if set(missing) <= set(full) else "Bring back"
         remedy = f"{action} {some}{_names(missing)}."
-        if len(present) < needed:
+        if len(present) < needed and not any(map(found.rejection_of, missing)):
             remedy += (
                 " If the others are running, this side is cut off by a network partition: ask "
                 "one of them. Only if they are permanently lost, run `quorate recover`."
@@ -433,7 +438,10 @@ def _of_the_absent(found: Findings) -> Iterator[DetectedProblem]:
         reached = [one for one in found.reports if found.reaches(one, host)]
         # A link to a machine that vanished stays up for some seconds, and nothing is acknowledged.
         waits = any((found.link(one, host)["acknowledged_s"] or 0) > HEARD_S / 2 for one in reached)
-        if waits or found.talks_with(host):
+        if rejection := found.rejection_of(host):
+            what, _, remedy = rejection.partition(": ")
+            yield DetectedProblem("down", [host], what, f"{remedy[0].upper()}{remedy[1:]}.", risk)
+        elif waits or found.talks_with(host):
             remedy = (
                 "Check whether that host is suspended, swapping or blocked, or has lost its "
                 "network."

@@ -38,6 +38,7 @@ def report_of(runtime: Runtime, status: dict[str, Any]) -> dict[str, Any]:
         **status,
         "at": runtime.clock.wall(),
         "links": runtime.mesh.reachability(),
+        "rejected": dict(runtime.group.versions.rejected),
         "away": list(runtime.partition.status().unreachable),
         "disk": _disk(runtime),
         "disk_contents": _disk_contents(runtime),

@@ -43,13 +43,23 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         "version": VERSION,
         "command_version": machine.command_version,
         "upgrade_waits_for": upgrade_waits_for or None,
-        "waits_for": None if is_removed else runtime.bootstrap.waits_for(group.leader),
+        "waits_for": None if is_removed else _waits_for(runtime),
         "group": runtime.configuration.group or None,
         "folder": journal.folder_id,
         "digest": machine.digest.hex(),
         "certificates": runtime.mesh.certificates(),
         "members": [_member(runtime, member) for member in runtime.configuration.members],
     }
+
+
+def _waits_for(runtime: Runtime) -> str | None:
+    """Return why this host cannot serve or vote. Voters that it rejects are not lost."""
+    group = runtime.group
+    if group.leader is None:
+        for voter in runtime.configuration.voters:
+            if reason := group.versions.rejected.get(voter):
+                return reason
+    return runtime.bootstrap.waits_for(group.leader)
 
 
 def _leaving(phase: Phase) -> str | None:

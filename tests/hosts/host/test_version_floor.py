@@ -122,4 +122,7 @@ async def test_a_peer_below_the_floor_is_rejected_whatever_the_state(monkeypatch
         host, _ = [await cluster.restart(host_id) for host_id in "ac"]
         with pytest.raises(quorate.Timeout, match=f"cluster to {PREVIOUS_RELEASE} first"):
             await host.ready(10)
+        remedies = {problem.remedy for problem in (await host.health()).problems}
+        for advice in (host.status()["waits_for"], " ".join(remedies)):
+            assert f"cluster to {PREVIOUS_RELEASE} first" in advice and "recover" not in advice
         assert host.status()["command_version"] == OLD_VERSION
