@@ -19,7 +19,7 @@ KNOWN = {
     "S4": (0, "term"),
     "S5": (0, "stopped itself"),
     "S6": (1, "lost it in a restart"),
-    "S7": (42, "cannot be truncated"),
+    "S7": (5, "cannot be truncated"),
     "S8": (2, "differs"),
     "S9": (5, "has not ended"),
     "S9-retries": (2, "two effects"),
@@ -31,10 +31,10 @@ KNOWN = {
     "S13": (0, "cannot read"),
     "S14": (5, "forgot to flush"),
     "S15": (0, "differ"),
-    "S16": (2, "flood"),
+    "S16": (20, "flood"),
     "S17": (7, "did not succeed"),
     "L1": (0, "not on the disks"),
-    "F1": (105, ""),
+    "F1": (16, ""),
     "F2": (25, ""),
 }
 SEEDS_MAX = 10

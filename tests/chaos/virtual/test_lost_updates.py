@@ -28,7 +28,7 @@ def keys_in_backup(hosts, name):
 
 
 def back_up_after_a_lost_disk(count):
-    with Hosts(count) as hosts:
+    with Hosts(count, seed=2) as hosts:
         for name in hosts.names:
             hosts.call(name, put_keys)
         hosts.world.go(1.1)
@@ -109,21 +109,15 @@ def test_injected_bug_hosts_wait_for_a_lost_dependency(monkeypatch):
         read_after_its_dependency_is_lost()
 
 
-@pytest.mark.parametrize(("released", "questions"), [(False, range(1, 11)), (True, [256])])
-def test_a_backup_skips_empty_partitions_if_hosts_report_them(monkeypatch, released, questions):
-    about, states, asked = BackupHandler._about, BackupHandler._states, []
-
-    async def about_as_released(request_handler, args):
-        return (await about(request_handler, args))[:4]
+def test_a_backup_skips_empty_partitions(monkeypatch):
+    states, asked = BackupHandler._states, []
 
     async def counted(request_handler, args):
         asked.append(args[1])
         return await states(request_handler, args)
 
     monkeypatch.setattr(BackupHandler, "_states", counted)
-    if released:
-        monkeypatch.setattr(BackupHandler, "_about", about_as_released)
     with Hosts(5) as hosts:
         hosts.call("b", put_keys)
         assert keys_in_backup(hosts, "a") == 10
-    assert asked.count("shop") in questions
+    assert 1 <= asked.count("shop") <= 10

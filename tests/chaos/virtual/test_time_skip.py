@@ -330,6 +330,7 @@ async def test_a_host_that_is_cut_off_does_not_delay_a_skip():
         host, began = cluster.hosts["a"], time.time()
         await host.agents.start(Alarm, "one", hints={"host": "b"})
         await set_alarm(host, "sleep", "one", HOUR)
+        await pause(1)  # a host that is cut off during a commit keeps retrying it
         for link in cluster.world.network.of("b"):
             cluster.world.network.block(link, 1)
         await skip_time(cluster, DAY)

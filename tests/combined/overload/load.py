@@ -33,8 +33,8 @@ class Worker(quorate.Agent):
 
 
 @asynccontextmanager
-async def cluster_of(hosts=3, bytes_per_s=None, sync_s=0.001, **settings):
-    cluster = VirtualCluster.local(hosts, **settings)
+async def cluster_of(hosts=3, bytes_per_s=None, sync_s=0.001, seed=0, **settings):
+    cluster = VirtualCluster(hosts, settings, seed=seed, loop=asyncio.get_running_loop())
     network = cluster.world.network
     network.weather.limits, network.weather.socket_bytes_max = WireLimits(), 288 * 1024
     for link in network.links.values():

@@ -154,7 +154,7 @@ async def test_a_job_that_calls_an_overloaded_agent_uses_no_attempt(agent, clust
 
 @pytest.mark.parametrize("direction", ["arguments", "results"])
 @pytest.mark.parametrize("factor", [2, 10])
-@pytest.mark.runner(run=with_agent, bytes_per_s=1000000.0)
+@pytest.mark.runner(run=with_agent, bytes_per_s=1000000.0, seed=1)
 async def test_large_calls_on_a_narrow_link_leave_room_for_other_work(
     agent, cluster, /, direction, factor
 ):

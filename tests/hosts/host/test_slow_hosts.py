@@ -414,7 +414,8 @@ async def slow_links(network, links):
     await wait(12)
 
 
-async def outages(network, links, count=4):
+async def outages(network, links, count=3):
+    """The third one stalls a host, which may have recovered by the time of a fourth."""
     for _ in range(count):
         for link in links:
             network.block(link, 60)
