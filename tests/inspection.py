@@ -49,10 +49,10 @@ def monitored_by(machine, watcher):
     return _related(machine, watcher, WATCHED)
 
 
-def exposition(host, names=None):
+def exposition(host):
     """Render the metrics, without those of the admin API and of stalled work."""
     return generate_latest(
-        _Collector(_host_families(host, {**host.statistics(), "admin": {}}, names, None))
+        _Collector(_host_families(host, {**host.statistics(), "admin": {}}, None))
     )
 
 

@@ -9,6 +9,7 @@ from quorate.core.group.cluster_time import ClusterTime
 from quorate.core.group.group import Group
 from quorate.hosts.agents.runs import retention, waits
 from quorate.hosts.agents.runs.rows import RUNS, STEPS
+from quorate.hosts.queues.job_service import Jobs
 from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
@@ -245,6 +246,6 @@ def test_a_job_that_ends_before_its_host_knows_the_time_is_kept_in_full():
 
 
 def test_injected_bug_a_job_ends_at_a_stale_time(monkeypatch):
-    monkeypatch.setattr(ClusterTime, "is_stale", False)
+    monkeypatch.setattr(Jobs, "_await_time", lambda _, left_s: asyncio.sleep(0, left_s))
     with pytest.raises(AssertionError, match="dropped early"):
         run_scenario(finish_a_job_with_a_stale_time())

@@ -81,10 +81,8 @@ async def test_a_cut_link_is_no_dead_host_from_wherever_it_is_seen():
         assert "b and c cannot reach each other" in (await c.health()).text
 
 
-async def test_a_silent_host_does_not_make_it_late_and_an_older_one_is_no_problem():
+async def test_a_silent_host_does_not_make_it_late():
     async with led_by_a() as (_, a, b, c):
-        del a.runtime.group.requests._handlers[collect.REPORT]
-        assert (await b.health()).text.endswith("all 3 hosts answer, and host a is the leader.")
         c.runtime.group.requests.handle(collect.REPORT, lambda *_: None)
         async with asyncio.timeout(1):
             health = await a.health(timeout=1)

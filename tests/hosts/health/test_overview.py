@@ -3,7 +3,6 @@
 import asyncio
 
 import quorate
-from quorate.hosts.health import collect
 from quorate.hosts.health.diagnosis import overview_of
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 
@@ -15,10 +14,9 @@ class Proud(quorate.Agent):
             await self.agents.get(other).greet()
 
 
-async def test_deadlocks_and_restarts_are_named_beside_an_older_host():
+async def test_deadlocks_and_restarts_are_named():
     async with one_on_b(Proud) as (cluster, one):
-        a, b, c = cluster.hosts.values()
-        del c.runtime.group.requests._handlers[collect.REPORT]
+        a, b, _ = cluster.hosts.values()
         two = await a.agents.start(Proud, "two", hints={"host": "b"})
         await asyncio.gather(one.greet("two"), two.greet("one"), return_exceptions=True)
         parts = b.runtime.agents.parts
@@ -35,5 +33,5 @@ async def test_deadlocks_and_restarts_are_named_beside_an_older_host():
     assert (busy["name"], busy["running"], busy["mailbox"]) == ("two", "greet", 2)
     assert deadlock["why"] in ("one > two > one", "two > one > two")
     assert [(row["host"], row["agents"]) for row in found["agents"]["classes"]] == [("b", 2)]
-    assert {event["host"] for event in found["events"]} == {"a", "b"}
-    assert c["older"] and c["links"]["b"]["reaches"] and found["health"]["ok"]
+    assert {event["host"] for event in found["events"]} == {"a", "b", "c"}
+    assert c["links"]["b"]["reaches"] and found["health"]["ok"]

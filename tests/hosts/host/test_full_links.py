@@ -9,7 +9,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import proposer, rpc
 from quorate.core.wire.limits import WireLimits
-from quorate.hosts.runtime import runtime, wiring
+from quorate.hosts.runtime import wiring
 
 BYTES_PER_S = 1e6
 
@@ -61,13 +61,6 @@ def test_heartbeats_behind_the_data_depose_the_leader(monkeypatch: pytest.Monkey
 
 def test_renewals_behind_the_data_end_the_lease(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rpc, "URGENT_METHODS", frozenset())
-    assert run(fill_links("follower")) == (True, False)
-
-
-def test_renewals_do_not_overtake_on_the_way_to_an_earlier_release(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(runtime, "URGENT_REQUESTS", "unknown_field")
     assert run(fill_links("follower")) == (True, False)
 
 

@@ -190,7 +190,7 @@ async def finishes_a_job(host, break_):
 
 async def counts_a_failure(host, break_):
     await (await host.agents.start(Failing, "one")).arm()
-    break_("ttl_start_ms")
+    break_("read_time_ms")
 
 
 @pytest.mark.parametrize(

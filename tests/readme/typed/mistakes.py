@@ -88,8 +88,8 @@ def literals(cart: Cart) -> None:
 
 
 def internals(host: quorate.Host) -> None:
-    print(host._on_forked)  # on_forked
-    print(host._wait_until)  # wait_until
+    print(host.on_forked)  # on_forked
+    print(host.wait_until)  # wait_until
 
 
 def blocking(client: quorate.sync.Client) -> None:
