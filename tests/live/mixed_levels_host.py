@@ -66,7 +66,7 @@ class Calls:
 
     async def wait_for_ring(self, size):
         while True:
-            ring = self.host.stores.replica.ring
+            ring = self.host.runtime.stores.replica.ring
             if ring is not None and ring.before is None and len(ring.hosts) == size:
                 break
             await asyncio.sleep(0.05)
@@ -74,7 +74,7 @@ class Calls:
 
     async def find_key(self, prefix, host_id, is_owner):
         """Return a key that the host owns, or one that it does not own, and the key's owners."""
-        owners = partial(self.host.stores.replica.owners, "accounts")
+        owners = partial(self.host.runtime.stores.replica.owners, "accounts")
         keys = (f"{prefix}/{number}" for number in count())
         return next((key, owners(key)) for key in keys if (host_id in owners(key)) == is_owner)
 

@@ -120,7 +120,7 @@ async def test_no_read_is_answered_from_a_copy_that_was_found_wrong(
         await leader.kv.put("kept", "right")
         wrong = next(host for host in cluster.hosts.values() if host is not leader)
         await wrong.ready()
-        machine: Machine = wrong.machine
+        machine: Machine = wrong.runtime.group.machine
         machine._digest.update(1, 1, [b"a bit that fell over"])
         await leader.kv.put("more", 1)
         error = await asyncio.wait_for(wrong.wait_stopped(), 10)

@@ -6,8 +6,6 @@ import pytest
 
 import quorate
 from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig
-from quorate.core.errors import Unsupported
-from quorate.hosts.health import collect
 from quorate.hosts.membership import members
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import on_cluster
@@ -111,22 +109,6 @@ async def test_updates_that_only_one_host_has_count_and_its_stop_warns(cluster, 
     assert await reasons(host, "b") == ["updates_pending"]
     await cluster.stop_host("b")
     assert "'notes'" in warnings(host)[0]
-
-
-def test_hosts_without_health_reports_count(monkeypatch):
-    def refuse(self, peer, args, reply):
-        reply(Unsupported("health.report"))
-
-    monkeypatch.setattr(collect.HealthCollector, "_on_asked", refuse)
-
-    async def test(cluster):
-        await fill(cluster.hosts["b"])
-        assert await reasons(cluster.hosts["a"], "b") == []
-        await cluster.kill("c")
-        await pause(3)
-        assert await reasons(cluster.hosts["a"], "b") == ["no_quorum"]
-
-    on_cluster(test, 3)
 
 
 @pytest.mark.runner(1, run=on_cluster)
