@@ -16,8 +16,10 @@ from __future__ import annotations
 import asyncio
 import os
 import selectors
-from typing import Protocol
-from weakref import WeakSet
+from collections.abc import Callable
+from types import MethodType
+from typing import Any, Protocol
+from weakref import WeakKeyDictionary, WeakSet
 
 from quorate.core import platform
 
@@ -30,20 +32,13 @@ class File(Protocol):
         ...
 
 
-class Owner(Protocol):
-    """An object that must be notified when it finds itself in a forked child."""
-
-    def on_forked(self) -> None:
-        """Reject all further calls, without touching anything that the parent uses."""
-        ...
-
-
 class _Parent:
     """Weak references to everything that a forked child must give up."""
 
     def __init__(self) -> None:
         self.files: WeakSet[File] = WeakSet()
-        self.owners: WeakSet[Owner] = WeakSet()
+        self.owners: WeakKeyDictionary[Any, Callable[[Any], None]] = WeakKeyDictionary()
+        """The objects to notify, each with the function of its method."""
         self.selectors: WeakSet[selectors.BaseSelector] = WeakSet()
         self.null = -1
         """/dev/null, opened in advance because a child may have no descriptor left."""
@@ -59,9 +54,13 @@ def keep_from_children(file: File) -> None:
     _parent.files.add(file)
 
 
-def tell_children(owner: Owner) -> None:
-    """Make future forked children call `owner.on_forked()` before they run anything else."""
-    _parent.owners.add(owner)
+def tell_children(on_forked: Callable[[], None]) -> None:
+    """Make future forked children call a bound method first, for as long as its object exists.
+
+    The method must reject all further calls, without touching anything that the parent uses.
+    """
+    assert isinstance(on_forked, MethodType)
+    _parent.owners[on_forked.__self__] = on_forked.__func__
 
 
 def keep_loop_from_children(loop: asyncio.AbstractEventLoop) -> None:
@@ -79,8 +78,8 @@ def _on_forked() -> None:
     _parent.files.clear()
     for selector in list(_parent.selectors):
         platform.unshare_selector(selector)
-    for owner in list(_parent.owners):
-        owner.on_forked()
+    for owner, on_forked in list(_parent.owners.items()):
+        on_forked(owner)
     _parent.owners.clear()
 
 

@@ -119,7 +119,7 @@ class LmdbEngine:
         """Why the file must not be written. The owner learns it from its next commit."""
         self._counts = {"commits": 0, "records": 0, "bytes": 0, "replays": 0, "full": 0}
         self._closed = False
-        tell_children(self)
+        tell_children(self.on_forked)
         try:
             self._writer = LmdbWriter(store.tables, self._begin_blocking())
         except BaseException:

@@ -108,7 +108,7 @@ class RedoEngine:
         except BaseException:
             lmdb.close()
             raise
-        tell_children(self)
+        tell_children(self.on_forked)
 
     # --- committing -------------------------------------------------------------------------------
 

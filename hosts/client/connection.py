@@ -108,7 +108,7 @@ class ClusterLink:
         self._to_send = asyncio.Event()
         self._tasks: set[asyncio.Task[Any]] = set()
         keep_loop_from_children(self.loop)
-        tell_children(self)
+        tell_children(self.on_forked)
 
     # --- calls ------------------------------------------------------------------------------------
 
