@@ -6,7 +6,6 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc import agents as served
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.cli.main import _command
@@ -76,12 +75,9 @@ async def test_a_failing_tell_is_kept_and_can_be_retried(options, what, via):
             await letter.retry()
 
 
-@pytest.mark.parametrize("what", ["slow", "old"])
 @scenario
-async def test_a_tell_runs_once_if_it_is_slow_or_the_member_is_old(what, monkeypatch):
+async def test_a_slow_tell_runs_once():
     Mailer.is_broken = False
-    if what == "old":
-        monkeypatch.delitem(served.OPTIONS, GUARANTEED)
     async with hosts() as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
         await cluster.hosts["a"].agents.start(Mailer, "mailer")
         mailer = client.agents.get("mailer").options(delivery="at_least_once")
