@@ -111,6 +111,12 @@ class Forgetful(WeakSet[Any]):
     def add(self, item: Any) -> None:
         pass
 
+    def __setitem__(self, owner: Any, function: Any) -> None:
+        pass
+
+    def items(self) -> list[Any]:
+        return []
+
 
 def links(host: Host) -> list[dict[str, int]]:
     return list(host.statistics()["wire"]["links"].values())

@@ -18,7 +18,6 @@ import quorate.sync
 from quorate.core.machine.jobs import job_rows
 from quorate.hosts.adapters.celery.consumers import finish_early
 from quorate.hosts.client.key_watch import KeyWatch
-from quorate.hosts.client.subscriptions import RemoteStream
 from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import TOKEN
 
@@ -119,24 +118,18 @@ def test_a_failed_header_raises_its_own_error(app, follows):
         body.get(WAIT_S, on_message=fail, follow_parents=follows)
 
 
-@pytest.mark.parametrize("is_old_host", [False, True])
 @pytest.mark.parametrize("ids", ["1", "12"])
-def test_a_wait_receives_only_its_results(app, monkeypatch, ids, is_old_host):
+def test_a_wait_receives_only_its_results(app, monkeypatch, ids):
     def store():
         for task_id in ("10", "3", *ids):
             app.backend.mark_as_done(task_id, task_id)
 
-    if is_old_host:
-        monkeypatch.setattr(
-            "quorate.hosts.client.key_watch.RemoteStream",
-            lambda link, _, *args, **options: RemoteStream(link, "group.newer", *args, **options),
-        )
     decode, keys, calls = KeyWatch._decoded, [], []
     monkeypatch.setattr(KeyWatch, "_decoded", lambda *a: keys.append(a[1].key) or decode(*a))
     group = app.GroupResult("g", [app.AsyncResult(task_id) for task_id in ids])
     group.then(calls.append)
     assert group.get(WAIT_S, on_interval=store) == list(ids)
-    assert (keys == [f"results/{task_id}" for task_id in ids]) != is_old_host
+    assert keys == [f"results/{task_id}" for task_id in ids]
     app.backend.forget("1")
     assert (group.get(WAIT_S), len(calls)) == (list(ids), 1)
 

@@ -81,10 +81,10 @@ async def test_a_slow_tell_runs_once():
     async with hosts() as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
         await cluster.hosts["a"].agents.start(Mailer, "mailer")
         mailer = client.agents.get("mailer").options(delivery="at_least_once")
-        mailer.options(timeout=0.5).tell.send(what)
+        mailer.options(timeout=0.5).tell.send("slow")
         mailer.tell.send("next")
         await until(lambda: "next" in Mailer.calls)
-        assert Mailer.calls == [what, "next"]
+        assert Mailer.calls == ["slow", "next"]
 
 
 @scenario
