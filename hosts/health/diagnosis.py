@@ -109,8 +109,10 @@ class Findings:
 
     def rejection_of(self, host: str) -> str:
         """Return why the release of `host` cannot connect and what to do, or "" if it can."""
-        reasons = (report.get("rejected", {}).get(host) for report in self.reports.values())
-        return next(filter(None, reasons), "")
+        for report in self.reports.values():
+            if host in report.get("rejected", ()):
+                return report["rejected"][host]
+        return ""
 
     def version(self, host: str) -> str | None:
         """Return a member's release: from its report, or as it last announced it."""

@@ -91,7 +91,7 @@ async def check_before_opening(
         auth=auth_of(settings),
         dial_overrides=settings.dial,
     )
-    requests = PeerRpc(
+    requests: PeerRpc = PeerRpc(
         host_id=host_id,
         send=mesh.send,
         clock=clock,
