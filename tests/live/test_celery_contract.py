@@ -311,7 +311,7 @@ def test_a_wait_that_watches_another_result_is_caught(app, monkeypatch):
         lambda kv, keys, after: KeyWatch(kv, [*keys, "results/3"], after),
     )
     with pytest.raises(AssertionError, match="results/3"):
-        test_a_wait_receives_only_its_results(app, monkeypatch, "1", is_old_host=False)
+        test_a_wait_receives_only_its_results(app, monkeypatch, "1")
 
 
 def test_a_publish_that_raises_for_an_enqueued_task_is_caught(app, host, monkeypatch):

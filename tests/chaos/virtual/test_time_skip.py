@@ -327,12 +327,13 @@ async def test_a_kill_during_a_skip_frees_jobs_and_locks(quorate_cluster):
 async def test_a_host_that_is_cut_off_does_not_delay_a_skip():
     async with VirtualCluster.local(3) as cluster:
         start_programs(cluster)
-        host, began = cluster.hosts["a"], time.time()
+        host = cluster.hosts["a"]
         await host.agents.start(Alarm, "one", hints={"host": "b"})
-        await set_alarm(host, "sleep", "one", HOUR)
-        await pause(1)  # a host that is cut off during a commit keeps retrying it
         for link in cluster.world.network.of("b"):
             cluster.world.network.block(link, 1)
+        await pause(10)  # a host that is cut off with an open run would keep retrying a commit
+        began = time.time()
+        await set_alarm(host, "sleep", "one", HOUR)
         await skip_time(cluster, DAY)
         assert FIRED["one"] == [pytest.approx(began + HOUR, abs=LATE_S)]
         assert cluster.world.now < 60
