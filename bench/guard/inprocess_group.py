@@ -21,6 +21,7 @@ from quorate.core.clock import Scheduler
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV
 from quorate.core.group.loop_guard import LoopGuard
+from quorate.core.machine import commands
 from quorate.core.machine.store import TABLES as STATE_TABLES
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.raft.hooks import Hooks
@@ -29,6 +30,7 @@ from quorate.core.raft.journal_records import TABLES as LOG_TABLES
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.raft.state import Results
 from quorate.core.raft.state_adapter import StateAdapter
+from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, frame
 from quorate.core.wire.limits import WireLimits
 
@@ -166,10 +168,14 @@ class CountedGroup:
             seat.start()
         async with asyncio.timeout(LEADER_WITHIN_S):
             while True:
-                for seat in self.seats.values():
-                    if seat.group.leads:
-                        return seat
+                if leaders := [seat for seat in self.seats.values() if seat.group.leads]:
+                    break
                 await asyncio.sleep(CHECK_S)
+        # Writes wait for the first tick. A `TimeKeeper` would add its rounds to the counts.
+        group = leaders[0].group
+        group.versions.use(COMMAND_VERSION)
+        await group.propose(commands.tick(group.term, 1, 1, None, COMMAND_VERSION), 32, None)
+        return leaders[0]
 
     async def wave(self, seat: CountedMember, writes: int, value: bytes) -> None:
         """Make `writes` concurrent strong writes and wait until all are acknowledged."""

@@ -163,8 +163,8 @@ def comparable(part: Any) -> Any:
     `part` is an encoded value or a command.
     """
     kind: Any = part.__class__
-    if kind is bytes and large_values.is_large(part):
-        return codec.without_details(part)
+    if kind is bytes:
+        return codec.without_details(part) if len(part) > large_values.INLINE_BYTES_MAX else part
     if kind in (list, tuple) and codec.find_reordered(codec.dumps(part)):
         return kind(comparable(item) for item in part)  # pyright: ignore[reportUnknownVariableType]
     return part

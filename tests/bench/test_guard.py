@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorate.bench.guard import check as guard
-from quorate.bench.guard.count import WorkCounter
+from quorate.bench.guard.count import WorkCounter, count
 
 STEPS = "steps of the interpreter, 64 at once"
 FRAMES = "frames, 64 at once"
@@ -88,3 +88,7 @@ def test_steps_are_counted_alike_each_time_and_a_mutant_adds_what_it_says() -> N
         counts.append(steps.steps)
     assert counts[0] == counts[1]
     assert 600 <= counts[0] <= 620
+
+
+def test_the_counted_group_commits_its_writes() -> None:
+    assert count()[FRAMES] > 0
