@@ -20,7 +20,6 @@ from quorate.core.errors import CorruptStorage, UsageError, WrongDataFolder
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.store import TABLES
 from quorate.core.raft.entries import batches_of
-from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.journal_records import BASE_INDEX
 from quorate.core.raft.members import Configuration, Member
@@ -29,14 +28,13 @@ from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.folder import DATA_FILE, STORE_FILE, sync_folder
 from quorate.core.storage.generations import FIRST_GENERATION, copy_durably
 from quorate.core.storage.permissions import FOLDER_MODE
-from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.state_store import StateStore
 from quorate.hosts.backup import bootstrap_entry, revisions
 from quorate.hosts.backup.environment import Disks
 from quorate.hosts.backup.info import Recovery
 from quorate.hosts.backup.restore import NO_LOOP, write_log
 from quorate.hosts.datadir.diverged import overrule, verdict_on
-from quorate.hosts.datadir.folder import KEPT, LOG, LOG_FORMAT
+from quorate.hosts.datadir.folder import KEPT, LOG, open_log
 from quorate.hosts.settings.value_checks import checked_path
 
 REPLAY_BYTES: Final = 4 << 20
@@ -109,32 +107,17 @@ def _folder_of(data: Path, keep_host: str | None) -> Path:
             "--keep-host (keep_host=)"
         )
     for path in inside:
-        with _log_of(path) as log:
+        with open_log(path) as log:
             if log.identity.get("host") == keep_host:
                 return path
     raise UsageError(f"no folder in {data} belongs to host {keep_host!r}; nothing was changed")
 
 
 @contextmanager
-def _log_of(folder: Path) -> Generator[RedoEngine]:
-    log = RedoEngine(
-        folder / LOG,
-        tables=LOG_TABLES,
-        post=None,
-        format_version=LOG_FORMAT,
-        once={"folder": token_hex(8)},
-    )
-    try:
-        yield log
-    finally:
-        log.close()
-
-
-@contextmanager
 def _opened(data: Path, keep_host: str | None) -> Generator[Survivor]:
     """Open the survivor's folder. The lock on the log keeps the host from starting meanwhile."""
     folder = _folder_of(data, keep_host)
-    with _log_of(folder) as log:
+    with open_log(folder, once={"folder": token_hex(8)}) as log:
         host = log.identity.get("host", "")
         if keep_host not in (None, host):
             raise WrongDataFolder(

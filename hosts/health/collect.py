@@ -21,8 +21,8 @@ from quorate.hosts.health.queues import QueueActivity
 from quorate.hosts.health.report import AgentCounts, DetailCollector, report_of
 from quorate.hosts.health.stop_check import ok_to_stop
 from quorate.hosts.runtime.runtime import Runtime
+from quorate.hosts.runtime.upgrade_check import HEALTH_REPORT
 
-REPORT: Final = "health.report"
 REACHABILITY: Final = "admin.reachability"
 ROUND_RATIO: Final = 0.4
 """The share of the caller's timeout for each of the two rounds of requests."""
@@ -48,7 +48,7 @@ class HealthCollector:
         self._details = DetailCollector(runtime)
         self.admin_certificates: Callable[[], object] = lambda: None
         self.token_problems: dict[str, str] = {}
-        self._requests.handle(REPORT, self._on_asked)
+        self._requests.handle(HEALTH_REPORT, self._on_asked)
         self._requests.handle(
             REACHABILITY, lambda peer, args, reply: reply(runtime.mesh.reachability())
         )
@@ -96,7 +96,7 @@ class HealthCollector:
         began = wall()
         with suppress(QuorateError, TimeoutError):
             async with asyncio.timeout(timeout_s):
-                report = await self._requests.ask(by, REPORT, [host, details], timeout_s)
+                report = await self._requests.ask(by, HEALTH_REPORT, [host, details], timeout_s)
             ahead_s = report["at"] - min(max(began, report["at"]), wall())
             found.reports[host] = {**report, "clock_ahead_s": ahead_s}
 
@@ -106,12 +106,12 @@ class HealthCollector:
             if host == self._runtime.host_id:
                 reply(self._report(details, ended=("stopped",)))
             else:
-                asked = self._requests.ask_nowait(host, REPORT, args, HAND_ON_S)
+                asked = self._requests.ask_nowait(host, HEALTH_REPORT, args, HAND_ON_S)
                 asked.add_done_callback(lambda done: reply(done.exception() or done.result()))
         except Exception as error:  # a health check must never stop a host
             if not isinstance(error, QuorateError):
                 text = f"this host cannot build its health report: {error!r}"
-                self._runtime.host_log.tell("problem", text, "warning", same=REPORT)
+                self._runtime.host_log.tell("problem", text, "warning", same=HEALTH_REPORT)
             reply(NotCommitted(repr(error)))
 
     def _report(self, details: bool, ended: tuple[str, ...]) -> Report:

@@ -12,11 +12,10 @@ from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario
 from tests.live import release_peer
-from tests.live.releases import run_python, source_tree
+from tests.live.releases import PREVIOUS, run_python, source_tree
 
 pytestmark = pytest.mark.processes
 
-PREVIOUS = "16949e80"
 REFUSED = {"c28c9a2": "0.1.0", "faa06acc": "0.1.0", "f6475690": "0.2.0", "650d17a1": "0.3.0"}
 
 

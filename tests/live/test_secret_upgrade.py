@@ -12,12 +12,11 @@ from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.cli.parser import parse
 from quorate.hosts.cli.settings import gather, read_secret
-from tests.live.releases import run_python, source_tree
+from tests.live.releases import PREVIOUS, run_python, source_tree
 from tests.scenarios import run_real
 
 pytestmark = pytest.mark.processes
 
-RELEASE = "16949e80"
 STEP = r"""import sys; from quorate.hosts.cli.settings import read_secret
 print('secret = "' + "".join(f"\\U{ord(c):08x}" for c in read_secret(sys.argv[1])) + '"')"""
 """The program that the changelog gives. It runs on 0.4.0."""
@@ -38,7 +37,7 @@ REFUSED = {
 def run_step(folder, data):
     """Write a secret file, and return a settings file with the line that the step prints."""
     (folder / "secret").write_bytes(data)
-    done = run_python(source_tree(RELEASE), "-c", STEP, folder / "secret")
+    done = run_python(source_tree(PREVIOUS), "-c", STEP, folder / "secret")
     assert done.returncode == 0, done.stderr
     (folder / "b.toml").write_text(f'{done.stdout}id = "b"\ndata = "{folder / "b"}"\n')
     return folder / "b.toml"
@@ -64,7 +63,7 @@ async def test_after_the_step_a_host_joins_one_of_the_release_before(tmp_path, n
     peers = dict(zip("ab", free_addresses(2), strict=True))
     words = ["host", "--id=a", f"--data={tmp_path / 'a'}", f"--secret-file={tmp_path / 'secret'}"]
     words += [f"--listen={peers['a']}", f"--peer=b={peers['b']}"]
-    tree = source_tree(RELEASE)
+    tree = source_tree(PREVIOUS)
     old = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "quorate", *words),
         cwd=tree,

@@ -137,8 +137,8 @@ def test_a_missing_file_and_a_folder_are_named(tmp_path: Path, capsys: Capture) 
 def test_bytes_that_are_no_text_are_malformed(tmp_path: Path, capsys: Capture) -> None:
     file = tmp_path / "history.jsonl"
     wide = ("utf-16", "utf-16-le", "utf-16-be", "utf-32")
-    texts = (dump(STALE[0]).strip(), "".join(map(dump, STALE)))
-    for data in (b"\xff{}\n", *(text.encode(encoding) for text in texts for encoding in wide)):
+    histories = (dump(STALE[0]).strip(), "".join(map(dump, STALE)))
+    for data in (b"\xff{}\n", *(text.encode(encoding) for text in histories for encoding in wide)):
         file.write_bytes(data)
         assert main(["check", str(file), "--model", "register"]) == 2
         assert f"{file}: line 1: not UTF-8" in capsys.readouterr().err

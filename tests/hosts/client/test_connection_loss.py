@@ -108,7 +108,7 @@ async def test_a_lost_answer_is_unknown_and_a_retry_happens_once() -> None:
 @scenario
 async def test_a_silent_host_is_left_with_the_lock_and_the_place_in_line() -> None:
     async def wait_in_line() -> int:
-        async with client.lock("door") as second:
+        async with client.lock("report") as second:
             return second.token
 
     async with (
@@ -116,7 +116,7 @@ async def test_a_silent_host_is_left_with_the_lock_and_the_place_in_line() -> No
         Line(cluster.hosts["a"]) as line,
         quorate.connect(f"{line.address},{ports(cluster)}", **PATIENT) as client,
     ):
-        async with client.lock("door") as lock:
+        async with client.lock("report") as lock:
             token, waiting = lock.token, asyncio.create_task(wait_in_line())
             await until(lambda: "client: group.granted" in served())
             line.there.clear()
@@ -137,7 +137,7 @@ async def test_a_client_renews_its_lease_and_loses_it_with_the_last_host() -> No
             while "cut" not in signs:  # a busy machine loses a short lease too early
                 ttl *= 2
                 with pytest.raises((quorate.LockLost, quorate.LeaseExpired)):
-                    async with client.lock("door", ttl=ttl) as lock:
+                    async with client.lock("report", ttl=ttl) as lock:
                         token, hold = lock.token, lock._lease._hold
                         await until(lambda h=hold, at=hold.confirmed_at: h.confirmed_at > at)
                         line.there.clear()
@@ -147,7 +147,7 @@ async def test_a_client_renews_its_lease_and_loses_it_with_the_last_host() -> No
             with pytest.raises(quorate.Timeout, match="was not sent") as unsent:
                 await client.kv.put("k", 1, timeout=0.05)
             assert unsent.value.outcome == "not_applied"
-        async with host.lock("door") as lock:
+        async with host.lock("report") as lock:
             assert lock.token > token
 
 
@@ -157,7 +157,7 @@ async def test_a_client_that_leaves_leaves_nothing(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr("quorate.core.group.background_release.TRY_S", 60)
 
     async def hold() -> None:
-        async with client.lock("door"):
+        async with client.lock("report"):
             await signs["holding"].wait()
 
     async with connected() as (host, client):
@@ -172,7 +172,7 @@ async def test_a_client_that_leaves_leaves_nothing(monkeypatch: pytest.MonkeyPat
         shop.tell.note("last")
         await client.stop()
         assert list(map(type, await ends)) == [quorate.LockLost, quorate.Stopped]
-        await until(lambda: not served() and host.runtime.group.machine.lock("door") is None)
+        await until(lambda: not served() and host.runtime.group.machine.lock("report") is None)
         assert [one.name for one in await host.agents.list()] == ["stays"]
         assert (await host.registry.count(), await host.agents.get("stays").note()) == (0, ["last"])
         with pytest.raises(quorate.Stopped):

@@ -83,7 +83,7 @@ async def test_a_cut_link_is_no_dead_host_from_wherever_it_is_seen():
 
 async def test_a_silent_host_does_not_make_it_late():
     async with led_by_a() as (_, a, b, c):
-        c.runtime.group.requests.handle(collect.REPORT, lambda *_: None)
+        c.runtime.group.requests.handle(collect.HEALTH_REPORT, lambda *_: None)
         async with asyncio.timeout(1):
             health = await a.health(timeout=1)
         assert [one.kind for one in health.problems] == ["silent"]

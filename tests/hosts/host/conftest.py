@@ -54,5 +54,5 @@ def hosts(harness: HostCluster) -> tuple[Host, Host, Host]:
 
 async def changed(host: Host, space: Space) -> None:
     """Return when the host sees another change of this kind."""
-    with host.runtime.group.subscriptions.under(space) as news:
-        await news.wait()
+    with host.runtime.group.subscriptions.under(space) as changes:
+        await changes.wait()

@@ -41,7 +41,9 @@ async def test_every_kind_is_exported_and_follows_health():
 async def test_a_silent_host_neither_delays_scrapes_nor_is_asked_by_each():
     scraper, requests = Scraper(), []
     async with led_by_a() as (_, a, _, c):
-        c.runtime.group.requests.handle(collect.REPORT, lambda peer, *_: requests.append(peer))
+        c.runtime.group.requests.handle(
+            collect.HEALTH_REPORT, lambda peer, *_: requests.append(peer)
+        )
         for _ in range(3):
             async with asyncio.timeout(metrics.SURVEY_WAIT_S + 0.1):
                 scrapes = await asyncio.gather(*(scraper.scrape(a) for _ in range(3)))

@@ -38,8 +38,8 @@ def get(host, query=""):
         return answer.read().decode()
 
 
-def types(texts):
-    return dict(re.findall(r"^# TYPE (\w+) (\w+)", "".join(texts), flags=re.MULTILINE))
+def types(pages):
+    return dict(re.findall(r"^# TYPE (\w+) (\w+)", "".join(pages), flags=re.MULTILINE))
 
 
 def names_in(text):
@@ -48,14 +48,14 @@ def names_in(text):
 
 def documented_names():
     manual = (ROOT / "docs/reference/monitoring.md").read_text()
-    texts = (
+    pages = (
         (EXAMPLES / "alerts.yml").read_text(),
         str(json.loads((EXAMPLES / "grafana.json").read_text())),
         manual.partition("\n## Metrics\n")[2].partition("### Failures")[0],
         (ROOT / "docs/guide/monitoring.md").read_text(),
     )
-    assert all(map(names_in, texts))
-    return names_in(" ".join(texts))
+    assert all(map(names_in, pages))
+    return names_in(" ".join(pages))
 
 
 def report_balancer_moves(host):
@@ -93,13 +93,13 @@ async def scrape_busy_hosts(folder):
         a.cache("prices")
         report_balancer_moves(a)
         # A scrape job that was set up for 0.4.0 may have this parameter.
-        texts = [await asyncio.to_thread(get, a, "?names=current")]
+        pages = [await asyncio.to_thread(get, a, "?names=current")]
         for _ in range(60):  # some are there only on a leader, or once peers have been heard
             await asyncio.sleep(1)  # tidy-ok: as a scraper does
-            texts += [await asyncio.to_thread(get, host) for host in hosts]
-            if COUNTERS | documented_names() <= names_in("".join(texts)):
+            pages += [await asyncio.to_thread(get, host) for host in hosts]
+            if COUNTERS | documented_names() <= names_in("".join(pages)):
                 break
-        return texts
+        return pages
 
 
 @pytest.fixture(scope="module")
