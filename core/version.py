@@ -4,7 +4,7 @@ from typing import Final
 
 VERSION = "0.5.0"
 
-COMMAND_VERSION: Final = 11
+COMMAND_VERSION: Final = 12
 """The newest version of the log's commands. `docs/internals/formats.md` lists the versions."""
 
 PREVIOUS_RELEASE: Final = "0.4.0"

@@ -22,6 +22,7 @@ from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
+from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
 from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.mesh_interface import Links
@@ -216,8 +217,10 @@ class CommandVersions:
 
     def encode_batch(self, session: int, ack_low: int, batch: Sequence[commands.Command]) -> bytes:
         """Encode a batch that this host proposes."""
-        version = max(self._batch_version, self._group.machine.command_version)
-        return commands.encode_batch(session, ack_low, batch, version)
+        version = self._group.machine.command_version
+        if version < COMMAND_VERSION:
+            batch = [(command[0], *downgrade(command[1:])) for command in batch]
+        return commands.encode_batch(session, ack_low, batch, max(self._batch_version, version))
 
 
 def why_too_old(peer: str, about: PeerMetadata) -> str:

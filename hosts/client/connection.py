@@ -36,8 +36,10 @@ from quorate.core.errors import (
 from quorate.core.forks import keep_loop_from_children, tell_children
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
+from quorate.core.machine.downgrade import downgrade
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import cancel_and_wait, start_task
+from quorate.core.version import COMMAND_VERSION
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ticket_of
 from quorate.hosts.client.dial import Connection, Dialler, identity_of
@@ -423,6 +425,11 @@ class ClusterLink:
                 left_ms = int(1000 * min(max(0, exchange.until - began), TIMEOUT_MAX_S))
                 exchange.sent, self._sent_on[id_] = True, connection
                 self._sent_bytes += len(body)
+                if (
+                    connection.command_version < COMMAND_VERSION
+                    and exchange.name == "group.propose"
+                ):
+                    body = pack((downgrade(unpack(body)[0]),), exchange.what)
                 await connection.send(
                     frames.Request(frames.CALL, id_, left_ms, exchange.name, body, exchange.carried)
                 )

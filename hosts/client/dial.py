@@ -34,7 +34,7 @@ from quorate.core.errors import (
     QuorateError,
     Unsupported,
 )
-from quorate.core.version import PREVIOUS_RELEASE, VERSION
+from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket
 from quorate.core.wire.tls import explain_failures
@@ -139,6 +139,8 @@ class Connection:
         self._ws = ws
         self.host_id = self.cluster = ""
         self.release = ""
+        self.command_version = COMMAND_VERSION_MIN
+        """The newest command version that the host supports."""
         self.calls_max = frames.CALLS_MAX
         self.calls = frozenset[str]()
         """The calls that the host has announced."""
@@ -209,6 +211,8 @@ class Connection:
                 self.release = typed.read(about.get("release"), str, "a release")
                 self.calls = frozenset(typed.read(about.get("calls"), list[str], "the calls"))
                 self.calls_max = typed.read(about.get("calls_max", self.calls_max), int, "a limit")
+                version = about.get("commands", self.command_version)
+                self.command_version = typed.read(version, int, "a command version")
             elif reply.kind == frames.LEAVING:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()

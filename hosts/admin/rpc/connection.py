@@ -28,7 +28,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.tasks import cancel_and_wait, start_task
-from quorate.core.version import VERSION
+from quorate.core.version import COMMAND_VERSION, VERSION
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.admin.rpc.dispatch import dispatch_table
 from quorate.hosts.admin.rpc.group import pulse_answer
@@ -121,7 +121,7 @@ class CallHandler:
         """Tell the client this host's release and calls. For `route`, see `frames.route_of`."""
         self._route = route
         about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
-        self._send(frames.ABOUT, NOTICE, about)
+        self._send(frames.ABOUT, NOTICE, {**about, "commands": COMMAND_VERSION})
 
     async def send_away(self, grace_s: float) -> None:
         """Tell the client to use another host, and return when the connection may be closed.
