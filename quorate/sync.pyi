@@ -153,7 +153,7 @@ class Client:
         resolver: str | None = None,
         siblings_max: int = ...,
         on_partition: OnPartition = "continue",
-        consistency: UpdateLevel = "eventual",
+        consistency: UpdateLevel | None = None,
         durable: bool = True,
     ) -> Store[V]: ...
     def delete_store(
@@ -261,7 +261,7 @@ class Host(Client):
         merge_samples: builtins.list[Any] | None = None,
         siblings_max: int = ...,
         on_partition: OnPartition = "continue",
-        consistency: UpdateLevel = "eventual",
+        consistency: UpdateLevel | None = None,
         durable: bool = True,
     ) -> Store[V]: ...
     def session(self, token: bytes | None = None) -> Session: ...

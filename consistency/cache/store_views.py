@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Protocol, Unpack
 
+from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
 from quorate.core.typed import D, V
 
@@ -26,8 +27,10 @@ class Layer(Generic[V]):
     All layers address the same keys as the store. Options of a call override the layer's.
     """
 
-    def __init__(self, store: Writable, **defaults: Any) -> None:
+    def __init__(self, store: Writable, is_implicit: bool, /, **defaults: Any) -> None:
         self._store = store
+        self._is_implicit = is_implicit
+        """Whether the store names no level, so that a weak layer also reads like a weak store."""
         self._defaults = defaults
 
     def _options(self, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -70,6 +73,9 @@ class Layer(Generic[V]):
             Siblings: The key has unresolved concurrent values.
             Unavailable: The read level could not be satisfied before the deadline.
         """
+        level = self._defaults.get("consistency") or default_level(self._defaults)
+        if self._is_implicit and level != "strong" and options.get("session") is None:
+            options["level"] = options.get("level") or "local"
         return await self._store.get(key, default=default, **options)
 
     async def update(
@@ -117,17 +123,17 @@ class Layer(Generic[V]):
 
     def __call__(self, **defaults: Unpack[UpdateOptions]) -> Layer[V]:
         """Return a layer with additional defaults, as in `store.shared(durable=True)`."""
-        return Layer(self._store, **{**self._defaults, **defaults})
+        return Layer(self._store, self._is_implicit, **{**self._defaults, **defaults})
 
 
-def shared(store: Writable) -> Layer:
+def shared(store: Writable, *, is_implicit: bool = False) -> Layer:
     """Return a layer that acknowledges updates from memory and replicates them afterwards.
 
     An update is lost if the host dies before replicating it.
     """
-    return Layer(store, consistency="eventual", durable=False)
+    return Layer(store, is_implicit, consistency="eventual", durable=False)
 
 
-def persistent(store: Writable) -> Layer:
+def persistent(store: Writable, *, is_implicit: bool = False) -> Layer:
     """Return a layer that acknowledges updates once they are on disk."""
-    return Layer(store, durable=True)
+    return Layer(store, is_implicit, durable=True)

@@ -15,7 +15,7 @@ from quorate.consistency.events.notifier import Notifier
 from quorate.consistency.events.reader import EventIdIndex, EventReadOptions, LogReader, RecentIds
 from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
-from quorate.consistency.store.levels import PlainLevel, ReadLevel
+from quorate.consistency.store.levels import PlainLevel, ReadLevel, default_level
 from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
 from quorate.core.acting_instance import refuse_if_replaced
@@ -98,7 +98,7 @@ class LogParts:
         self.own = LocalEventWriter(storage, self.keys, self.copies)
         self.seen: Version = {}
         """The version of the log that callers on this host have seen."""
-        self.strong_read_level: ReadLevel = "linearizable"
+        self.strong_read_level: ReadLevel = "latest"
         """The default read level if the log is strong."""
 
 
@@ -124,7 +124,7 @@ class EventLog:
         name: str,
         *,
         parts: LogParts | None = None,
-        consistency: str = "eventual",
+        consistency: str | None,
         snapshot_every: int = SNAPSHOT_EVERY_EVENTS,
     ) -> None:
         if snapshot_every < 1:
@@ -132,6 +132,7 @@ class EventLog:
         self.name = named.check_log_name(name)
         self._storage = port
         self._level = "eventual" if consistency == "crdt" else consistency
+        """None if neither the log nor its store names a level."""
         self._parts = parts = parts or LogParts(port, name)
         self._keys, self._strong, self._own = parts.keys, parts.strong, parts.own
         self._reading = LogReader(port, self._keys, self._strong)
@@ -198,7 +199,7 @@ class EventLog:
                 )
 
             return await once.again(attempt, timeout=timeout, request_id=name, retry=retry)
-        level = consistency or self._level
+        level = consistency or self._level or default_level(options)
         if level not in ("strong", "session", "eventual"):
             raise UsageError(f"consistency is strong, session or eventual, not {level!r}")
         made = Event(
@@ -460,7 +461,7 @@ class EventLog:
 
     def _how(self, level: Any, session: Any, timeout: float | None) -> EventReadOptions:
         if level is None:
-            strong = self._level == "strong" and session is None
+            strong = self._level in ("strong", None) and session is None
             weak_level = "local" if session is None else "session"
             level = self._parts.strong_read_level if strong else weak_level
         return EventReadOptions(level, session, timeout)

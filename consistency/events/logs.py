@@ -28,7 +28,7 @@ class Logs:
         name: str,
         storage: LogStorage,
         *,
-        consistency: str,
+        consistency: str | None,
         snapshot_every: int = SNAPSHOT_EVERY_EVENTS,
     ) -> EventLog:
         """Open a log. `storage` is the store with the caller's defaults. Raises `UsageError`."""

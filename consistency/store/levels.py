@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import UsageError
@@ -37,6 +38,19 @@ class Bounded(NamedTuple):
 
 ReadLevel = ReadLevelName | Bounded
 StartFrom = Literal["strong", "newest"]
+
+
+def default_level(options: Mapping[str, Any]) -> PlainLevel:
+    """Return the level of a handle or a call that names none.
+
+    It is strong, unless one of `options` exists only for weak writes.
+    """
+    is_weak = (
+        any(options.get(name) is not None for name in ("replicas", "wait_for", "merge"))
+        or options.get("durable") is False
+        or options.get("resolver") in ("siblings", "merge")
+    )
+    return "eventual" if is_weak else "strong"
 
 
 def check_start_from(start_from: StartFrom | None) -> StartFrom | None:

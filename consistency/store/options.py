@@ -30,7 +30,9 @@ class UpdateOptions(TypedDict, total=False):
     """
 
     consistency: UpdateLevel | None
-    """`strong`, `session`, `eventual` or, for CRDTs, `crdt`. Defaults to the store's level."""
+    """`strong`, `session`, `eventual` or, for CRDTs, `crdt`. Defaults to the store's level. If the
+    store names none, `wait_for`, `replicas` and `durable=False` make the update eventual.
+    """
     timeout: float | None
     """Seconds to wait. Defaults to the host's `timeout_s`."""
     session: Session | None
@@ -79,10 +81,16 @@ WAIT_FOR_HOSTS_MAX = 64
 class Defaults(NamedTuple):
     """The default options of a `Store` object."""
 
-    consistency: UpdateLevel = "eventual"
+    consistency: UpdateLevel
     on_partition: OnPartition = "continue"
     durable: bool = True
     siblings_max: int = SIBLINGS_MAX
+    is_implicit: bool = False
+    """Whether the store is strong only because no level was named."""
+
+    def level_for(self, options: Mapping[str, Any]) -> UpdateLevel:
+        """Return the store's level for a call with these options."""
+        return levels.default_level(options) if self.is_implicit else self.consistency
 
 
 def check_names(options: Mapping[str, Any], known: tuple[str, ...], what: str) -> None:
@@ -112,17 +120,13 @@ def wanted(
     if QUICK_NAMES.issuperset(options) and defaults.durable:
         given: Any = options.get("session")
         own = _default_level(defaults.consistency, given, crdt)
-        if (
-            own != "strong"
-            and (crdt or own != "crdt")
-            and (given is None or type(given) is Session)
-        ):
+        if (crdt or own != "crdt") and (given is None or type(given) is Session):
             until = core.plane.until(options.get("timeout"))
             return UpdateRequest(own, until, given, 1, True, defaults.on_partition)
     what = core.what(key)  # formatting is slow, so the fast path above avoids it
     check_names(options, UPDATE_NAMES, what)
     session = check_session(options.get("session"), what)
-    level = options.get("consistency") or _default_level(defaults.consistency, session, crdt)
+    level = options.get("consistency") or _default_level(defaults.level_for(options), session, crdt)
     level = levels.check_update_level(level, crdt=crdt, what=what)
     wait_for = levels.check_count("wait_for", options.get("wait_for", 1), WAIT_FOR_HOSTS_MAX, what)
     replicas = options.get("replicas")

@@ -84,8 +84,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     Example:
         ```python
         store = host.store("carts")
-        await store.put("ann", {"qty": 2}, consistency="strong")
-        cart = await store.get("ann", level="latest")
+        await store.put("ann", {"qty": 2})
+        cart = await store.get("ann")
         await store.pn_counter("visits").increment()
         ```
     """
@@ -110,7 +110,6 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         self._level: UpdateLevel = defaults.consistency
         self._usual = defaults.on_partition == "continue" and defaults.durable
         """Whether the defaults allow direct updates."""
-        self._plain = self._usual and defaults.consistency in ("eventual", "session")
         self._crdt_level: UpdateLevel = "session" if self._level == "session" else "crdt"
         self._replica = plane.replica
         self._direct = parts.direct
@@ -553,12 +552,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     @property
     def shared(self) -> Layer[V]:
         """A view of the store whose updates are eventual and are acknowledged from memory."""
-        return shared(self)
+        return shared(self, is_implicit=self._defaults.is_implicit)
 
     @property
     def persistent(self) -> Layer[V]:
         """A view of the store whose updates are on disk before they are acknowledged."""
-        return persistent(self)
+        return persistent(self, is_implicit=self._defaults.is_implicit)
 
     def events(
         self, name: str, *, consistency: PlainLevel | None = None, snapshot_every: int = 100
@@ -573,8 +572,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         Returns:
             The event log.
         """
-        storage = self._current().log_storage(self, self._core, self._plain)
-        level = consistency or self._level
+        storage = self._current().log_storage(self, self._core, self._usual)
+        level = consistency or (None if self._defaults.is_implicit else self._level)
         return self._parts.logs.open(
             name, storage, consistency=level, snapshot_every=snapshot_every
         )

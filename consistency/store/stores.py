@@ -79,25 +79,25 @@ class HostStores:
         merge_samples: list[Any] | None = None,
         siblings_max: int = SIBLINGS_MAX,
         on_partition: str = "continue",
-        consistency: str = "eventual",
+        consistency: str | None = None,
         durable: bool = True,
     ) -> Store:
         """See `Host.store`. Raises `ConfigError`, `UsageError`."""
         what = f"store {name!r:.60}"
         levels.check_count("siblings_max", siblings_max, SIBLINGS_LIMIT_VALUES, what)
         policy = levels.check_on_partition(on_partition, what)
-        level = (
-            consistency
-            if consistency == "crdt"
-            else levels.check_update_level(consistency, crdt=False, what=what)
-        )
+        given = {"replicas": replicas, "resolver": resolver, "merge": merge, "durable": durable}
+        level = levels.default_level(given)
+        is_implicit = consistency is None and level == "strong"
+        if consistency is not None:
+            level = levels.check_update_level(consistency, crdt=consistency == "crdt", what=what)
         levels.check_flag("durable", durable, what)
 
         def open_parts() -> StoreComponents:
             definition = self._definition_of(name, replicas, resolver, merge, merge_samples)
             return self._parts_of(definition, defined=replicas is not None or resolver is not None)
 
-        defaults = Defaults(level, policy, durable, siblings_max)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+        defaults = Defaults(level, policy, durable, siblings_max, is_implicit)
         store: Store = Store(open_parts(), defaults, open_parts)
         return store if type is None else TypedStore(store, type)
 
@@ -220,7 +220,7 @@ class HostStores:
             plane.replica.define(parts.core.definition, agreed=False)
 
     async def _of_the_system(self, name: str, replicas: int, until: float) -> Keyspace:
-        self.store(name, replicas=replicas, resolver="lww")
+        self.store(name, replicas=replicas, resolver="lww", consistency="eventual")
         await self._parts[name].ready(until)
         return self._parts[name].core
 

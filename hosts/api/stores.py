@@ -269,7 +269,7 @@ async def list_keys(call: Call, request: ListKeys) -> dict[str, Any]:
 class GetKey(OneKey):
     level: Annotated[
         Literal["latest", "linearizable", "session", "local"] | None,
-        "Defaults to session with a token, and otherwise to local",
+        "Defaults to session with a token, and otherwise to latest",
     ] = None
     staleness_ms: Annotated[Positive | None, "Maximum staleness of the value, in milliseconds"] = (
         None
@@ -337,7 +337,9 @@ async def get(call: Call, request: GetKey) -> dict[str, Any]:
 
 class WriteKey(OneKey, kw_only=True):
     consistency: Annotated[
-        Consistency | None, "Defaults to eventual, however programs open the store", QUERY
+        Consistency | None,
+        "Defaults to strong, or to eventual with wait_for or durable=false",
+        QUERY,
     ] = None
     wait_for: Annotated[
         Positive | None, "Respond once this many hosts have the write on disk", QUERY

@@ -244,7 +244,7 @@ class Client(ABC):
         resolver: str | None = None,
         siblings_max: int = ...,
         on_partition: OnPartition = "continue",
-        consistency: UpdateLevel = "eventual",
+        consistency: UpdateLevel | None = None,
         durable: bool = True,
     ) -> Store[V]:
         """Open a replicated store, and create it on first use.
@@ -262,7 +262,8 @@ class Client(ABC):
             siblings_max: The maximum number of concurrent values of a key, 64 by default.
             on_partition: What calls do while the host cannot reach a majority: "pause", "continue"
                 or "degraded".
-            consistency: The consistency level: "strong", "session" or "eventual".
+            consistency: "strong", "session" or "eventual". The default is "strong", or "eventual"
+                with `replicas`, `durable=False` or a resolver other than "lww".
             durable: Whether a write waits until it is on disk.
 
         Returns:

@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 
 from quorate.consistency.replica.definitions import check_store_name
 from quorate.consistency.store.keyspace import Among
+from quorate.consistency.store.levels import default_level
+from quorate.consistency.store.options import Defaults
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
@@ -132,14 +134,19 @@ class RemoteStore(Store):
         self._transport = transport
         self.name = check_store_name(name)
         self._settings = settings
+        self._defaults = Defaults("strong", is_implicit=settings.get("consistency") is None)
 
     async def _call(
         self, carry: Callable[..., Awaitable[Any]], options: dict[str, Any], *call: Any
     ) -> Any:
         session, timeout_s = options.pop("session", None), options.pop("timeout", None)
+        settings = self._settings
+        if self._defaults.is_implicit:  # the previous release has another default
+            weak = "eventual" in (default_level(settings), default_level(options))
+            settings = {**settings, "consistency": "eventual" if weak else "strong"}
 
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
-            return carry(left_s, (self.name, self._settings, token), *call, list(options.items()))
+            return carry(left_s, (self.name, settings, token), *call, list(options.items()))
 
         return await in_session(session, send, self._transport.seconds(timeout_s))
 

@@ -36,7 +36,7 @@ from quorate.hosts.topics.rows import Row, Stored
 from quorate.hosts.topics.unsequenced import STORE, UnsequencedMessages
 
 OPTIONS: Final = ("consistency", "session", "wait_for", "durable", "timeout", "request_id", "retry")
-DEFAULTS: Final = store_options.Defaults()
+DEFAULTS: Final = store_options.Defaults("eventual")
 PLAIN_OPTIONS: Final = frozenset(("consistency", "session", "timeout"))
 PLAIN_LEVELS: Final = ("strong", "eventual")
 _PLAIN: Final = UpdateRequest("strong", 0.0)[2:]
@@ -87,7 +87,9 @@ class Publisher:
     @cached_property
     def _store(self) -> StoreComponents:
         request_handler = self._background.context.request_handler()
-        request_handler.store(STORE, replicas=REPLICAS_MAX_HOSTS, resolver="lww")
+        request_handler.store(
+            STORE, replicas=REPLICAS_MAX_HOSTS, resolver="lww", consistency="eventual"
+        )
         parts = request_handler.parts(STORE)
         parts.core.called = "topic"
         return parts

@@ -41,7 +41,9 @@ class SharedState:
     def _opened(self) -> tuple[HostStores, StoreComponents]:
         if self._parts is None or self._request_handler is None:
             self._request_handler = self._context.request_handler()
-            self._request_handler.store(STORE, replicas=REPLICAS_HOSTS, resolver="lww")
+            self._request_handler.store(
+                STORE, replicas=REPLICAS_HOSTS, resolver="lww", consistency="eventual"
+            )
             self._parts = self._request_handler.parts(STORE)
             for listener in self._listeners:
                 listener(self._request_handler.plane)

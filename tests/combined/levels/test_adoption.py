@@ -199,7 +199,7 @@ def silence(cluster, reader, hosts):
 
 async def reads_of_a_strong_only_store():
     async with running(5, consistency="strong") as (cluster, stores):
-        await cluster.hosts["b"].store("another").put("weak", 1)
+        await cluster.hosts["b"].store("another", consistency="eventual").put("weak", 1)
         key = key_owned(cluster, not_by="a")
         await stores["a"].put(key, 1)
         await cluster.stop_host(owners(cluster, key)[0])
@@ -232,7 +232,10 @@ async def test_a_host_learns_of_the_first_weak_write_of_a_store(after_restart):
                 await cluster.stop_host(name)
                 await cluster.restart(name)
                 await pass_time(2)
-        assert await cluster.hosts["a"].store("s").get(key, level="latest") == "weak"
+        assert (
+            await cluster.hosts["a"].store("s", consistency="eventual").get(key, level="latest")
+            == "weak"
+        )
 
 
 async def test_a_read_goes_ahead_without_silent_owners_after_half_a_second():

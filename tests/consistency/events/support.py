@@ -144,7 +144,7 @@ class LogHosts:
         return a, b, c
 
     def log(self, host: str, name: str = "order:7", **options: Any) -> EventLog:
-        log = EventLog(self.ports[host], name, **options)
+        log = EventLog(self.ports[host], name, **{"consistency": "eventual", **options})
         self._logs.append(log)
         return log
 

@@ -23,7 +23,7 @@ async def everywhere(hosts: list[Host], log: str, events: int) -> None:
 
     async def here(host: Host) -> None:
         seen = 0
-        async for _ in host.store("orders").events(log).watch(0):
+        async for _ in host.store("orders", consistency="eventual").events(log).watch(0):
             seen += 1
             if seen == events:
                 return
@@ -34,7 +34,9 @@ async def everywhere(hosts: list[Host], log: str, events: int) -> None:
 async def test_a_log_survives_restarts_and_reads_the_same_everywhere() -> None:
     async with VirtualCluster.local(3, **SETTINGS) as cluster:
         a, b, c = cluster.hosts.values()
-        logs = [host.store("orders").events("order:7") for host in (a, b, c)]
+        logs = [
+            host.store("orders", consistency="eventual").events("order:7") for host in (a, b, c)
+        ]
         await asyncio.gather(*(logs[n % 3].append(n, by="ann") for n in range(60)))
         strong = await logs[1].append(60, consistency="strong", expected_version=0)
         assert (strong.version, strong.durable) == (1, True)
@@ -49,7 +51,7 @@ async def test_a_log_survives_restarts_and_reads_the_same_everywhere() -> None:
         await logs[2].append(61)
         a = await cluster.restart("a")
         await a.ready()
-        log = a.store("orders").events("order:7")
+        log = a.store("orders", consistency="eventual").events("order:7")
         receipt = await log.append(62)
         assert receipt.event.number == again.event.number + 1, "it goes on with its strand"
         await everywhere([a, b, c], "order:7", 64)
@@ -63,10 +65,12 @@ async def test_a_log_survives_restarts_and_reads_the_same_everywhere() -> None:
 async def test_layers_and_caches_on_one_cluster() -> None:
     async with VirtualCluster.local(3, **SETTINGS) as cluster:
         a, b, c = cluster.hosts.values()
-        store = a.store("carts")
+        store = a.store("carts", consistency="eventual")
         store.local.put("draft", {"unsaved": object})
-        assert a.store("carts").local.get("draft") is store.local.get("draft")
-        assert b.store("carts").local.get("draft") is None
+        assert a.store("carts", consistency="eventual").local.get("draft") is store.local.get(
+            "draft"
+        )
+        assert b.store("carts", consistency="eventual").local.get("draft") is None
         memory = await store.shared.put("ann", 1)
         disk = await store.shared.put("ann", 2, durable=True)
         kept = await store.persistent(wait_for=2).put("ann", 3)
@@ -88,6 +92,6 @@ async def test_layers_and_caches_on_one_cluster() -> None:
         work.gate.set()
         assert await asyncio.gather(*calls) == ["priced"] * 4
         assert work.runs == 1
-        await b.store("carts").put("bob", 2, consistency="strong")
+        await b.store("carts", consistency="eventual").put("bob", 2, consistency="strong")
         assert await c.cache("prices").get("k", "moved") == "moved"
         assert a.statistics()["caches"]["prices"]["entries"] == 1

@@ -16,6 +16,7 @@ async def pass_time(seconds):
 @asynccontextmanager
 async def running(size, **options):
     """Yield a cluster and the store "s" of each host, once its keys have their owners."""
+    options.setdefault("consistency", "eventual")
     async with VirtualCluster.local(size, **FAST) as cluster:
         stores = {name: host.store("s", **options) for name, host in cluster.hosts.items()}
         for store in stores.values():

@@ -35,7 +35,7 @@ async def test_an_eventual_update_is_durable_here_and_comes_everywhere(
 ) -> None:
     a, b, c = harness.hosts
     name = harness.name()
-    store = a.store(name)
+    store = a.store(name, consistency="eventual")
     receipt = await store.put("ann", {"qty": 2}, timeout=5)
     assert (receipt.asked, receipt.achieved, receipt.durable) == ("eventual", "eventual", True)
     assert (receipt.term, receipt.index, receipt.replicas) == (None, None, ("a",))
@@ -43,11 +43,11 @@ async def test_an_eventual_update_is_durable_here_and_comes_everywhere(
     assert receipt.epoch == a.runtime.stores.request_handler.plane.epoch >= 1
     assert await store.get("ann") == {"qty": 2}
     await everywhere((b, c), name, "ann", {"qty": 2})
-    assert await b.store(name).get("ann") == {"qty": 2}
-    assert await b.store(name).get("ann", type=Line) == Line(2)
+    assert await b.store(name, consistency="eventual").get("ann") == {"qty": 2}
+    assert await b.store(name, consistency="eventual").get("ann", type=Line) == Line(2)
     with pytest.raises(WrongType, match="'ann' is not a valid int"):
-        await b.store(name).get("ann", type=int)
-    entry = await c.store(name).get_entry("ann")
+        await b.store(name, consistency="eventual").get("ann", type=int)
+    entry = await c.store(name, consistency="eventual").get_entry("ann")
     assert entry.version == receipt.version
     assert (entry.exists, entry.type, entry.level, entry.degraded) == (
         True,
@@ -77,22 +77,22 @@ async def test_a_strong_update_has_a_term_and_an_index_and_is_read_linearizably(
     assert receipt.version[:2] == (0, 1)
     assert "a" in receipt.replicas
     for host in (b, c):
-        assert await host.store(name).get("ann", level="linearizable") == 1
+        assert await host.store(name, consistency="eventual").get("ann", level="linearizable") == 1
     updates = [
-        h.store(name).update("ann", lambda v: v + 1, consistency="strong")
+        h.store(name, consistency="eventual").update("ann", lambda v: v + 1, consistency="strong")
         for h in (a, b, c)
         for _ in range(5)
     ]
     versions = {receipt.version.seq for receipt in await asyncio.gather(*updates)}
     assert versions == set(range(2, 17)), "each has its own place"
-    assert await b.store(name).get("ann", level="linearizable") == 16
-    entry = await c.store(name).get_entry("ann", level="linearizable")
+    assert await b.store(name, consistency="eventual").get("ann", level="linearizable") == 16
+    entry = await c.store(name, consistency="eventual").get_entry("ann", level="linearizable")
     assert entry.version is not None
-    await b.store(name).cas("ann", "new", version=entry.version.seq)
+    await b.store(name, consistency="eventual").cas("ann", "new", version=entry.version.seq)
     with pytest.raises(Refused, match="has version 17"):
-        await c.store(name).cas("ann", "late", version=entry.version.seq)
+        await c.store(name, consistency="eventual").cas("ann", "late", version=entry.version.seq)
     await store.delete("ann")
-    assert await b.store(name).get("ann", level="linearizable") is None
+    assert await b.store(name, consistency="eventual").get("ann", level="linearizable") is None
     with pytest.raises(Refused):
         await store.cas("ann", 1, version=3)
     assert (await store.cas("ann", "again", version=0)).version.seq == 19
@@ -104,7 +104,7 @@ async def test_mixed_levels_on_one_key(harness: StoreCluster) -> None:
     """A local read shows the newer, a strong read the strong, promote brings them together."""
     a, b, c = harness.hosts
     name = harness.name()
-    store, other = a.store(name), b.store(name)
+    store, other = a.store(name, consistency="eventual"), b.store(name, consistency="eventual")
     await store.put("ann", "strong", consistency="strong")
     await store.put("ann", "local")
     assert await store.get("ann") == "local"
@@ -118,7 +118,9 @@ async def test_mixed_levels_on_one_key(harness: StoreCluster) -> None:
     await store.update("ann", lambda v: v + "!")
     promoted = await store.promote("ann")
     assert promoted.version.seq == strong.version.seq + 1
-    assert await c.store(name).get("ann", level="linearizable") == "stronger!"
+    assert (
+        await c.store(name, consistency="eventual").get("ann", level="linearizable") == "stronger!"
+    )
     await other.delete("ann", consistency="strong")
     await everywhere((a, b, c), name, "ann", None)
     await everywhere((a,), name, "ann", None)
@@ -131,7 +133,7 @@ async def test_mixed_levels_on_one_key(harness: StoreCluster) -> None:
 async def test_bounded_reads_hold_what_was_acknowledged_before(harness: StoreCluster) -> None:
     a, b, _ = harness.hosts
     name = harness.name()
-    store, other = a.store(name), b.store(name)
+    store, other = a.store(name, consistency="eventual"), b.store(name, consistency="eventual")
     for n in range(20):
         await store.put("n", n)
         assert await other.get("n", level=bounded(versions=0), timeout=5) == n
@@ -142,12 +144,14 @@ async def test_bounded_reads_hold_what_was_acknowledged_before(harness: StoreClu
 
 async def test_volatile_updates_are_reported_as_volatile(harness: StoreCluster) -> None:
     a, _, _ = harness.hosts
-    store = a.store(harness.name(), durable=False)
+    store = a.store(harness.name(), durable=False, consistency="eventual")
     receipt = await store.put("k", 1)
     assert not receipt.durable
     assert await store.get("k") == 1
     assert (await store.put("k", 2, durable=True)).durable
-    assert not (await a.store(store.name).put("k", 3, durable=False)).durable
+    assert not (
+        await a.store(store.name, consistency="eventual").put("k", 3, durable=False)
+    ).durable
 
 
 async def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
@@ -162,7 +166,7 @@ async def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
         entry = await stores[2].get_entry("k")
         assert len(entry.siblings) == 3
         assert entry.value == entry.siblings[0]
-        few = harness.hosts[0].store(stores[0].name, siblings_max=2)
+        few = harness.hosts[0].store(stores[0].name, siblings_max=2, consistency="eventual")
         with pytest.raises(TooManySiblings, match="3 concurrent values, more than siblings_max=2"):
             await few.get("k")
         assert len(await few.siblings("k")) == 3, "nothing is lost"
@@ -199,7 +203,7 @@ async def test_concurrent_values_by_resolver(harness: StoreCluster) -> None:
 async def test_the_conflict_feed_is_followed_and_resumed(harness: StoreCluster) -> None:
     a, b, _ = harness.hosts
     name = harness.name()
-    one, other = a.store(name), b.store(name)
+    one, other = a.store(name, consistency="eventual"), b.store(name, consistency="eventual")
     await one.put("warm", 1, wait_for=3)
     await other.get("warm")
     feed = one.conflicts()
@@ -237,7 +241,7 @@ async def test_a_merge_function_that_fails_loses_nothing(harness: StoreCluster) 
     with pytest.raises(Siblings, match=r"could not be merged: the merge function raised KeyError"):
         await stores[0].get(k)
     assert [row.reason async for row in stores[0].conflicts(follow=False)] == ["siblings"]
-    without = harness.hosts[2].store(name)
+    without = harness.hosts[2].store(name, consistency="eventual")
     seen = stores[0].versions_seen(k)
     await until(harness.hosts[2], lambda: seen.items() <= without.versions_seen(k).items())
     with pytest.raises(Siblings):
@@ -252,8 +256,10 @@ async def test_a_store_definition_is_decided_once(harness: StoreCluster) -> None
     with pytest.raises(ConfigError, match="replicas=2, but this call passes replicas=3"):
         b.store(name, replicas=3, resolver="siblings")
     with pytest.raises(ConfigError, match="resolver='siblings'"):
-        b.store(name, resolver="lww")
-    assert await b.store(name).get("k") == 1, "left out, it is what was decided"
+        b.store(name, resolver="lww", consistency="eventual")
+    assert await b.store(name, consistency="eventual").get("k") == 1, (
+        "left out, it is what was decided"
+    )
     other = harness.name()
     answers = await asyncio.gather(
         a.store(other, replicas=2).put("k", 1),
@@ -265,7 +271,7 @@ async def test_a_store_definition_is_decided_once(harness: StoreCluster) -> None
 
 async def test_keys_are_listed_in_order(harness: StoreCluster) -> None:
     a, _, _ = harness.hosts
-    store = a.store(harness.name())
+    store = a.store(harness.name(), consistency="eventual")
     await asyncio.gather(*(store.put(f"k/{n}", n) for n in range(5)))
     await store.put("other", 1)
     await store.put("k/strong", 1, consistency="strong")
@@ -281,24 +287,26 @@ async def test_on_change_reports_remote_writes_until_it_is_stopped(harness: Stor
     a, b, _ = harness.hosts
     name = harness.name()
     heard: list[tuple[str, str]] = []
-    stop = b.store(name).on_change(lambda store, key: heard.append((store, key)))
-    await a.store(name).put("k", 1, wait_for=3)
+    stop = b.store(name, consistency="eventual").on_change(
+        lambda store, key: heard.append((store, key))
+    )
+    await a.store(name, consistency="eventual").put("k", 1, wait_for=3)
     assert heard == [(name, "k")]
     stop()
     stop()
-    await a.store(name).put("k", 2, wait_for=3)
+    await a.store(name, consistency="eventual").put("k", 2, wait_for=3)
     assert len(heard) == 1
 
 
 async def test_a_type_is_never_changed(harness: StoreCluster) -> None:
     a, b, _ = harness.hosts
     name = harness.name()
-    store = a.store(name)
+    store = a.store(name, consistency="eventual")
     await store.put("plain", 1, wait_for=3)
     await store.put("strong", 1, consistency="strong")
     await store.pn_counter("count").increment(wait_for=3)
     for host in (a, b):
-        store = host.store(name)
+        store = host.store(name, consistency="eventual")
         for work, text in (
             (store.pn_counter("plain").increment(), "is a register, not a pn_counter"),
             (store.pn_counter("strong").increment(), "strongly written plain value"),

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.runner(fixture="harness")
 
 async def test_options_that_mean_nothing(harness: StoreCluster) -> None:
     a, _, _ = harness.hosts
-    store = a.store(harness.name())
+    store = a.store(harness.name(), consistency="eventual")
     await store.put("k", "kept")
     loose: Any = store
     bad: list[tuple[Any, str]] = [
@@ -104,7 +104,7 @@ async def test_stores_that_mean_nothing(harness: StoreCluster) -> None:
 
 async def test_keys_and_values_over_their_limits(harness: StoreCluster) -> None:
     a, _, _ = harness.hosts
-    store = a.store(harness.name())
+    store = a.store(harness.name(), consistency="eventual")
     loose: Any = store
     await store.put("k" * 448, 1)
     await store.put("é" * 224, 1, consistency="strong")
@@ -176,7 +176,7 @@ async def test_too_much_in_memory_is_refused_not_kept() -> None:
 
     async with VirtualCluster.local(1, **FAST) as cluster:
         a = cluster.hosts["a"]
-        store = a.store("s", durable=False)
+        store = a.store("s", durable=False, consistency="eventual")
         await store.put("k", 0)
         value = bytes(1 << 19)
         with pytest.raises(Overloaded, match="slow down") as raised:
@@ -196,7 +196,7 @@ async def test_a_hostile_peer_changes_nothing() -> None:
     async with Cluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
         name = "s"
-        store = a.store(name)
+        store = a.store(name, consistency="eventual")
         await store.put("k", "kept", wait_for=3)
         head = a.runtime.stores.replica.head
         ask = b.runtime.group.requests.ask
@@ -236,5 +236,5 @@ async def test_a_hostile_peer_changes_nothing() -> None:
         assert await store.get("k") == "kept"
         cut(b, (a,))
         heal(b, (a,))
-        await b.store(name).put("k", "again", wait_for=3)
+        await b.store(name, consistency="eventual").put("k", "again", wait_for=3)
         assert a.state == b.state == c.state == "running"

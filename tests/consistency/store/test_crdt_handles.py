@@ -30,7 +30,7 @@ async def shown(harness: StoreCluster, name: str, handle: Handle, value: Any) ->
 
 async def test_counters_and_flags_converge(harness: StoreCluster) -> None:
     name = harness.name()
-    stores = [host.store(name) for host in harness.hosts]
+    stores = [host.store(name, consistency="eventual") for host in harness.hosts]
     assert await stores[0].pn_counter("likes").value() == 0
     assert await stores[0].flag("on").value() is False
     await asyncio.gather(*(s.pn_counter("likes").increment(3) for s in stores))
@@ -48,7 +48,7 @@ async def test_counters_and_flags_converge(harness: StoreCluster) -> None:
 
 async def test_sets_and_registers_merge_concurrent_updates(harness: StoreCluster) -> None:
     name = harness.name()
-    a, b, c = (host.store(name) for host in harness.hosts)
+    a, b, c = (host.store(name, consistency="eventual") for host in harness.hosts)
     receipt = await a.or_set("tags").add("red")
     assert (receipt.asked, receipt.achieved) == ("crdt", "crdt")
     await b.or_set("tags").add("blue", consistency="eventual")
@@ -81,7 +81,7 @@ async def test_sets_and_registers_merge_concurrent_updates(harness: StoreCluster
 
 async def test_a_map_of_crdts(harness: StoreCluster) -> None:
     name = harness.name()
-    a, b, _ = (host.store(name) for host in harness.hosts)
+    a, b, _ = (host.store(name, consistency="eventual") for host in harness.hosts)
     cart = a.or_map("cart")
     assert await cart.value() == {}
     await asyncio.gather(
@@ -123,7 +123,7 @@ async def test_a_map_of_crdts(harness: StoreCluster) -> None:
 
 async def test_a_sequence_edited_on_three_hosts(harness: StoreCluster) -> None:
     name = harness.name()
-    a, b, c = (host.store(name) for host in harness.hosts)
+    a, b, c = (host.store(name, consistency="eventual") for host in harness.hosts)
     await a.sequence("text").insert(0, *"abc")
     await shown(harness, name, a.sequence("text"), list("abc"))
     await asyncio.gather(a.sequence("text").insert(1, *"XY"), b.sequence("text").insert(1, *"12"))
@@ -156,7 +156,11 @@ async def test_levels_and_options_of_crdts(harness: StoreCluster) -> None:
     with pytest.raises(UsageError, match="no linearizable read"):
         await store.get("likes", level="linearizable")
     async with b.session() as session:
-        await b.store(name).pn_counter("likes").increment(session=session, wait_for=3)
+        await (
+            b.store(name, consistency="eventual")
+            .pn_counter("likes")
+            .increment(session=session, wait_for=3)
+        )
         assert await likes.value(session=session) == 2
     assert (await likes.increment(durable=False)).durable is False
     assert (await store.get("likes", level="local")) == 3

@@ -29,7 +29,9 @@ async def cut_and_noticed(host: Host, others: list[Host]) -> None:
 async def test_each_level_in_a_minority_and_after_the_heal() -> None:
     async with VirtualCluster.local(3, leader_wait_s=1.0, **FAST) as cluster:
         lone, *rest = cluster.hosts.values()
-        go_on = {host.id: host.store("s") for host in cluster.hosts.values()}
+        go_on = {
+            host.id: host.store("s", consistency="eventual") for host in cluster.hosts.values()
+        }
         await go_on[lone.id].put("k", "before", wait_for=3)
         await go_on[lone.id].put("strong", "before", consistency="strong")
         for host in rest:
@@ -37,8 +39,8 @@ async def test_each_level_in_a_minority_and_after_the_heal() -> None:
         await cut_and_noticed(lone, rest)
         loop = asyncio.get_running_loop()
         store = go_on[lone.id]
-        pausing = lone.store("s", on_partition="pause")
-        degraded = lone.store("s", on_partition="degraded")
+        pausing = lone.store("s", on_partition="pause", consistency="eventual")
+        degraded = lone.store("s", on_partition="degraded", consistency="eventual")
 
         started = loop.time()
         with pytest.raises(NotCommitted):
@@ -94,10 +96,13 @@ async def test_a_severed_bound_is_refused_though_links_are_up() -> None:
     """Progress counts, not heartbeats."""
     async with VirtualCluster.local(3, **FAST) as cluster:
         a, b, _ = cluster.hosts.values()
-        await a.store("s").put("k", "old", wait_for=3)
-        assert await b.store("s").get("k", level=bounded(ms=1000), timeout=5) == "old"
+        await a.store("s", consistency="eventual").put("k", "old", wait_for=3)
+        assert (
+            await b.store("s", consistency="eventual").get("k", level=bounded(ms=1000), timeout=5)
+            == "old"
+        )
         b.runtime.stores.on_message = lambda peer, message: None  # type: ignore[method-assign]
-        await a.store("s").put("k", "new")
+        await a.store("s", consistency="eventual").put("k", "new")
         alone = b.store("s", replicas=3)
         for peer in ("a", "c"):
             cluster.hosts[peer].runtime.group.requests.handle("store.read", _refuse)

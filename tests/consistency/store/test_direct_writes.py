@@ -34,7 +34,7 @@ def counted(owner: type, name: str):
 async def test_both_paths_give_the_same_receipts(hosts: int) -> None:
     async with VirtualCluster.local(hosts, **FAST) as cluster:
         a = cluster.hosts["a"]
-        store = a.store("s")
+        store = a.store("s", consistency="eventual")
         await store.put("warm", 1)
         await pass_time(a, 5)
         keys = (key for key in map(str, range(100)) if a.runtime.stores.replica.owns("s", key))
@@ -67,7 +67,7 @@ async def test_both_paths_give_the_same_receipts(hosts: int) -> None:
 async def test_strong_writes_are_applied_together_and_cause_no_scans() -> None:
     async with VirtualCluster.local(3, **FAST) as cluster:
         a, b, _ = cluster.hosts.values()
-        strong, other = a.store("s", consistency="strong"), b.store("t")
+        strong, other = a.store("s", consistency="strong"), b.store("t", consistency="eventual")
         await asyncio.gather(strong.put("warm", 1), other.put("k", "eventual"))
         await pass_time(a, 5)
         await other.put("k", "eventual", wait_for=3)
@@ -83,7 +83,7 @@ async def test_strong_writes_are_applied_together_and_cause_no_scans() -> None:
             call.kwargs.get(name) for call in scans.call_args_list for name in ("ns", "prefix")
         }
         assert not singly.called and not {"s:t", "store/"} & spaces
-        await a.store("t").put("k", "strong", consistency="strong")
+        await a.store("t", consistency="eventual").put("k", "strong", consistency="strong")
         await b.kv.get("anything")  # b has applied the write
         assert await other.get("k") == "strong"
 
@@ -91,7 +91,7 @@ async def test_strong_writes_are_applied_together_and_cause_no_scans() -> None:
 async def test_a_snapshot_may_bring_the_first_strong_record_and_a_new_store() -> None:
     async with VirtualCluster.local(1, **FAST) as cluster:
         a = cluster.hosts["a"]
-        store, plane = a.store("s"), a.runtime.stores.request_handler.plane
+        store, plane = a.store("s", consistency="eventual"), a.runtime.stores.request_handler.plane
         await store.put("k", "eventual")
         await pass_time(a, 1)
         with patch.object(a.runtime.stores, "on_applied"):
@@ -111,7 +111,10 @@ async def test_a_missing_strong_record_is_looked_up_once(monkeypatch, missed, ke
 
     async with VirtualCluster.local(1, **FAST) as cluster:
         a = cluster.hosts["a"]
-        store, strong = a.store("s"), a.runtime.stores.request_handler.plane.strong
+        store, strong = (
+            a.store("s", consistency="eventual"),
+            a.runtime.stores.request_handler.plane.strong,
+        )
         await store.put("other", 1, consistency="strong")
         with counted(StrongPlane, "peek") as looks:
             for key in "jjjkkk":

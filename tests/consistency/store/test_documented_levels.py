@@ -54,14 +54,14 @@ async def outcome(work: Awaitable[Any]) -> str:
 
 
 def update(host: Host, level: Any, policy: Any) -> Awaitable[StoreReceipt]:
-    store = host.store("table", on_partition=policy)
+    store = host.store("table", on_partition=policy, consistency="eventual")
     if level == "crdt":
         return store.pn_counter("count").increment(timeout=QUICK_S)
     return store.put(f"k-{level}", policy, consistency=level, timeout=QUICK_S)
 
 
 def read(host: Host, level: Any, policy: Any) -> Awaitable[Entry]:
-    store = host.store("table", on_partition=policy)
+    store = host.store("table", on_partition=policy, consistency="eventual")
     if level == "session":
         return store.get_entry("k", session=host.session(), timeout=QUICK_S)
     wanted: Any = bounded(versions=0) if level == "bounded" else level
@@ -100,7 +100,7 @@ def test_the_manual_describes_each_level() -> None:
     async def scenario() -> None:
         async with VirtualCluster.local(3, **FAST) as cluster:
             lone, *rest = cluster.hosts.values()
-            await lone.store("table").put("k", 1, wait_for=3)
+            await lone.store("table", consistency="eventual").put("k", 1, wait_for=3)
             made.append(await table(lone, rest))
             for level in ("session", "eventual"):
                 await everywhere(cluster.hosts.values(), "table", f"k-{level}", "degraded")

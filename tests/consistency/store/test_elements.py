@@ -18,7 +18,7 @@ from tests.consistency.store.conftest import StoreCluster
 
 @pytest.mark.runner(fixture="harness")
 async def test_an_added_element_is_found_by_any_equal_value(harness: StoreCluster) -> None:
-    store = harness.hosts[0].store(harness.name())
+    store = harness.hosts[0].store(harness.name(), consistency="eventual")
     for kind in ("g_set", "two_phase_set", "or_set"):
         some: Any = getattr(store, kind)(kind)
         assert not await some.contains("tea")

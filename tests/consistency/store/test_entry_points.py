@@ -63,13 +63,13 @@ async def elections(a: Host, b: Host, name: str, value: Any) -> Any:
 
 def store(level: Any) -> EntryPoint:
     async def door(a: Host, b: Host, name: str, value: Any) -> Any:
-        where = a.store("doors")
+        where = a.store("doors", consistency="eventual")
         options: Any = {} if level == "strong" else {"wait_for": 3}
         receipt = await where.put(name, value, consistency=level, **options)
         session = b.session(receipt.token)
-        entry = await b.store("doors").get_entry(name, session=session)
+        entry = await b.store("doors", consistency="eventual").get_entry(name, session=session)
         assert comparable(entry.value) == comparable(
-            await b.store("doors").get(name, session=session)
+            await b.store("doors", consistency="eventual").get(name, session=session)
         )
         return entry.value
 
@@ -80,18 +80,22 @@ def crdt(
     put: Callable[[Any, str, Any], Awaitable[Any]], get: Callable[[Any, str], Any]
 ) -> EntryPoint:
     async def door(a: Host, b: Host, name: str, value: Any) -> Any:
-        await put(a.store("sets"), name, value)
-        return await get(b.store("sets"), name)
+        await put(a.store("sets", consistency="eventual"), name, value)
+        return await get(b.store("sets", consistency="eventual"), name)
 
     return door
 
 
 def events(level: Any) -> EntryPoint:
     async def door(a: Host, b: Host, name: str, value: Any) -> Any:
-        receipt = await a.store("logs").events(name).append(value, consistency=level)
+        receipt = (
+            await a.store("logs", consistency="eventual")
+            .events(name)
+            .append(value, consistency=level)
+        )
         session = None if receipt.token is None else b.session(receipt.token)
         (event,) = (
-            await b.store("logs")
+            await b.store("logs", consistency="eventual")
             .events(name)
             .read(session=session, level="linearizable" if session is None else None)
         )
@@ -176,12 +180,16 @@ NAMED: dict[str, Callable[[Host, Any], Any]] = {
     "list": lambda host, name: host.registry.list(name),
     "lock": lambda host, name: host.lock(name).__aenter__(),
     "election": lambda host, name: host.election(name).campaign(1).__aenter__(),
-    "store.put": lambda host, name: host.store("named").put(name, 1),
-    "store.get": lambda host, name: host.store("named").get(name),
-    "store.keys": lambda host, name: host.store("named").keys(name),
-    "or_map": lambda host, name: host.store("named").or_map("map").put(name, 1),
-    "events": lambda host, name: host.store("named").events(name).append(1),
-    "event_id": lambda host, name: host.store("named").events("e").append(1, event_id=name),
+    "store.put": lambda host, name: host.store("named", consistency="eventual").put(name, 1),
+    "store.get": lambda host, name: host.store("named", consistency="eventual").get(name),
+    "store.keys": lambda host, name: host.store("named", consistency="eventual").keys(name),
+    "or_map": lambda host, name: (
+        host.store("named", consistency="eventual").or_map("map").put(name, 1)
+    ),
+    "events": lambda host, name: host.store("named", consistency="eventual").events(name).append(1),
+    "event_id": lambda host, name: (
+        host.store("named", consistency="eventual").events("e").append(1, event_id=name)
+    ),
     "cache": lambda host, name: host.cache("named").get_or_compute(name, lambda: 1),
 }
 

@@ -45,7 +45,9 @@ async def test_a_host_forwards_calls_to_the_owner_of_a_key() -> None:
     async with VirtualCluster.local(5, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        stores = {host.id: host.store("s", resolver="siblings") for host in hosts}
+        stores = {
+            host.id: host.store("s", resolver="siblings", consistency="eventual") for host in hosts
+        }
         await stores["a"].put("warm", 1)
         await settled(hosts, 5)
         key = key_not_of(a, "s")
@@ -101,7 +103,9 @@ async def test_an_owner_that_does_not_know_the_ring_yet_answers_once_it_does() -
     async with VirtualCluster.local(5, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        stores = {host.id: host.store("s", resolver="siblings") for host in hosts}
+        stores = {
+            host.id: host.store("s", resolver="siblings", consistency="eventual") for host in hosts
+        }
         await asyncio.gather(*(store.keys() for store in stores.values()))
         await settled(hosts, 5)
         key = key_not_of(a, "s")
@@ -127,7 +131,7 @@ async def test_a_value_that_is_fetched_waits_for_the_own_disk_no_longer_than_the
     async with VirtualCluster.local(5, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        store = a.store("s")
+        store = a.store("s", consistency="eventual")
         await store.put("warm", 1)
         await settled(hosts, 5)
         key = key_not_of(a, "s")
@@ -153,7 +157,7 @@ async def test_an_update_in_a_session_comes_after_all_of_it_also_by_an_owner_tha
     async with VirtualCluster.local(5, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        store = a.store("s", resolver="siblings")
+        store = a.store("s", resolver="siblings", consistency="eventual")
         await store.put("warm", 1)
         await settled(hosts, 5)
         key = key_not_of(a, "s")
@@ -162,7 +166,7 @@ async def test_an_update_in_a_session_comes_after_all_of_it_also_by_an_owner_tha
         cut(late, [host for host in hosts if host not in (a, late)])
         await until(late, lambda: not any(late.runtime.mesh.is_up(host.id) for host in others))
         async with a.session() as session:
-            ahead = others[0].store("s", resolver="siblings")
+            ahead = others[0].store("s", resolver="siblings", consistency="eventual")
             await ahead.update(key, lambda v: v + 1, session=session)
             a.runtime.stores.request_handler.plane.nearest = lambda names, first="": sorted(  # type: ignore[method-assign]
                 set(names), key=lambda name: name != late.id
@@ -176,7 +180,7 @@ async def test_no_owner_in_reach_and_the_update_is_kept_for_them() -> None:
     async with VirtualCluster.local(5, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        stores = {host.id: host.store("s") for host in hosts}
+        stores = {host.id: host.store("s", consistency="eventual") for host in hosts}
         await stores["a"].put("warm", 1)
         await settled(hosts, 5)
         key = key_not_of(a, "s")
@@ -205,7 +209,7 @@ def value_at(host: Host, key: str) -> bytes | None:
 
 async def write_until_refused(host: Host, acknowledged: list[int]) -> None:
     """Updates without a pause: what a host that leaves still acknowledges, others must have."""
-    store = host.store("s")
+    store = host.store("s", consistency="eventual")
     for n in range(100_000):
         try:
             await store.put(f"late {n}", n)
@@ -239,7 +243,7 @@ async def test_a_host_that_leaves_hands_over_first_and_one_that_comes_takes_over
         rest = list(cluster.hosts.values())
         await settled(rest, 3)
         for host in rest:
-            mine = host.store("s")
+            mine = host.store("s", consistency="eventual")
             found = await asyncio.gather(*(mine.get(str(n)) for n in range(60)))
             assert found == list(range(60))
             late = acknowledged[-200:]
@@ -253,7 +257,7 @@ async def test_a_host_that_leaves_hands_over_first_and_one_that_comes_takes_over
 
 async def write_and_write(host: Host) -> None:
     """The same keys again and again, until the host refuses or is gone."""
-    store = host.store("s")
+    store = host.store("s", consistency="eventual")
     with suppress(Unavailable):
         for n in range(100_000):
             await store.put(f"hot {n % 50}", n)

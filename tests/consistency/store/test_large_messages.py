@@ -29,10 +29,10 @@ async def test_a_non_owner_inserts_and_reads_a_long_text() -> None:
     async with VirtualCluster.local(4, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        await a.store("s").put("warm", 1)
+        await a.store("s", consistency="eventual").put("warm", 1)
         await settled(hosts, 4)
         key = key_not_of(a, "s")
-        text = a.store("s").sequence(key)
+        text = a.store("s", consistency="eventual").sequence(key)
         receipt = await text.insert(0, *ITEMS, timeout=10, wait_for=2)
         assert set(receipt.replicas) <= set(owners(a, "s", key))
         assert await text.value(timeout=10) == ITEMS

@@ -24,7 +24,7 @@ async def test_a_cluster_without_stores_opens_none() -> None:
             assert not host.runtime.stores.is_open
             assert not host.runtime.folder.has_stores
             assert host.statistics()["stores"] == {}
-        await a.store("s").put("k", 1, wait_for=3)
+        await a.store("s", consistency="eventual").put("k", 1, wait_for=3)
         for host in (b, c):
             assert host.runtime.stores.is_open, "it owns keys though its program names no store"
             agreed = (
@@ -38,7 +38,7 @@ async def test_everything_is_there_after_a_restart(tmp_path: Path) -> None:
     token = None
     for restart in range(3):
         async with Host.open(tmp_path / "a", **FAST) as host:
-            store = host.store("s", resolver="siblings")
+            store = host.store("s", resolver="siblings", consistency="eventual")
             assert await store.get("n", default=0) == restart
             assert await store.pn_counter("count").value() == 2 * restart
             await store.update("n", lambda v: v + 1, default=0)
@@ -56,7 +56,7 @@ async def test_everything_is_there_after_a_restart(tmp_path: Path) -> None:
 async def test_a_killed_host_keeps_what_it_acknowledged(tmp_path: Path) -> None:
     host = Host.open(tmp_path / "a", **FAST)
     await host.start()
-    store = host.store("s")
+    store = host.store("s", consistency="eventual")
     first = await store.put("warm", 0)
     for n in range(50):
         await store.put(f"k{n}", n)
@@ -65,7 +65,7 @@ async def test_a_killed_host_keeps_what_it_acknowledged(tmp_path: Path) -> None:
     await host.kill()
     await asyncio.gather(*flying, return_exceptions=True)
     async with Host.open(tmp_path / "a", **FAST) as again:
-        store = again.store("s")
+        store = again.store("s", consistency="eventual")
         assert [await store.get(f"k{n}") for n in range(50)] == list(range(50))
         after = await store.put("warm", 1)
         assert after.version.actor == first.version.actor
@@ -75,27 +75,30 @@ async def test_a_killed_host_keeps_what_it_acknowledged(tmp_path: Path) -> None:
 async def test_a_host_that_may_have_lost_updates_is_another_actor(tmp_path: Path) -> None:
     host = Host.open(tmp_path / "a", **FAST)
     await host.start()
-    before = await host.store("s").put("k", 1, durable=False)
+    before = await host.store("s", consistency="eventual").put("k", 1, durable=False)
     await host.kill()
     async with Host.open(tmp_path / "a", **FAST) as again:
-        after = await again.store("s").put("k", 2)
+        after = await again.store("s", consistency="eventual").put("k", 2)
         assert after.version.actor != before.version.actor
 
 
 async def test_a_wiped_host_comes_back_as_another_actor_and_is_filled() -> None:
     async with Cluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
-        receipt = await a.store("s").put("k", 1, wait_for=3)
+        receipt = await a.store("s", consistency="eventual").put("k", 1, wait_for=3)
         await cluster.kill(a)
         stores = a.data / "stores"
         stores.rename(a.data / "gone")
         again = await cluster.restart("a")
         await everywhere((again, b, c), "s", "k", 1)
-        after = await again.store("s").put("k", 2, wait_for=3)
+        after = await again.store("s", consistency="eventual").put("k", 2, wait_for=3)
         assert after.version.actor != receipt.version.actor
-        assert await b.store("s").get("k") == 2
+        assert await b.store("s", consistency="eventual").get("k") == 2
         session = again.session(receipt.token)
-        assert await again.store("s").get("k", session=session, timeout=10) == 2
+        assert (
+            await again.store("s", consistency="eventual").get("k", session=session, timeout=10)
+            == 2
+        )
 
 
 @pytest.mark.runner(run=run_scenario)
@@ -107,9 +110,12 @@ async def test_definitions_and_rings_travel_to_hosts_that_were_away() -> None:
         again = await cluster.restart("c")
         await until(again, lambda: "s" in again.runtime.stores.request_handler.plane.catalog.agreed)
         await until(again, lambda: again.runtime.stores.request_handler.plane.epoch)
-        assert again.store("s")._parts.core.definition.replicas == 2  # pyright: ignore[reportPrivateUsage]
+        assert again.store("s", consistency="eventual")._parts.core.definition.replicas == 2  # pyright: ignore[reportPrivateUsage]
         session = again.session(receipt.token)
-        assert await again.store("s").get("k", session=session, timeout=10) == 1
+        assert (
+            await again.store("s", consistency="eventual").get("k", session=session, timeout=10)
+            == 1
+        )
         with pytest.raises(UsageError):
             again.store("s", replicas=3)
         assert (
@@ -123,7 +129,7 @@ async def test_a_stale_read_is_refused_by_a_host_that_was_filled_by_nobody() -> 
 
     async with Cluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
-        receipt = await a.store("s").put("k", 1, wait_for=3)
+        receipt = await a.store("s", consistency="eventual").put("k", 1, wait_for=3)
         for host in (b, c):
             await cluster.kill(host)
         await cluster.kill(a)
@@ -133,5 +139,5 @@ async def test_a_stale_read_is_refused_by_a_host_that_was_filled_by_nobody() -> 
         session = alone.session(receipt.token)
         started = alone.runtime.group.clock.monotonic()
         with pytest.raises((StaleReplica, NoQuorum, NoLeader, Timeout)):
-            await alone.store("s").get("k", session=session, timeout=0.5)
+            await alone.store("s", consistency="eventual").get("k", session=session, timeout=0.5)
         assert alone.runtime.group.clock.monotonic() - started < 1.0

@@ -10,11 +10,15 @@ from tests.scenarios import FAST, run_scenario
 
 async def update_after_correction(inject_bug):
     async with VirtualCluster.local(1, **FAST) as cluster:
-        await cluster.hosts["a"].store("s").put("key", 1, consistency="strong")
+        await (
+            cluster.hosts["a"]
+            .store("s", consistency="eventual")
+            .put("key", 1, consistency="strong")
+        )
         await cluster.kill("a")
         set_clocks(cluster, -600)
         host = await cluster.restart("a")
-        store = host.store("s")
+        store = host.store("s", consistency="eventual")
         with pytest.raises(ClockAhead):
             await store.put("key", 2)
         if inject_bug:

@@ -35,7 +35,7 @@ async def test_an_acknowledgement_before_the_disk(harness: StoreCluster) -> None
     """A put that returns before its sync: the update is above what is durable."""
 
     a, _, _ = harness.hosts
-    store = a.store(harness.name())
+    store = a.store(harness.name(), consistency="eventual")
 
     async def always_durable() -> bool:
         receipt = await store.put("k", 1)
@@ -57,7 +57,7 @@ async def test_a_floor_that_is_forgotten_hides_the_later_write(harness: StoreClu
 
     a, b, _ = harness.hosts
     name = harness.name()
-    one, other = a.store(name), b.store(name)
+    one, other = a.store(name, consistency="eventual"), b.store(name, consistency="eventual")
     await one.put("warm", 1, wait_for=3)
     strong = a.runtime.stores.request_handler.plane.strong
 
@@ -82,7 +82,7 @@ async def test_an_unknown_update_that_is_sent_again_counts_twice() -> None:
     async with VirtualCluster.local(5, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        store = a.store("s")
+        store = a.store("s", consistency="eventual")
         await store.put("warm", 1)
         for host in hosts:
             await until(
@@ -107,7 +107,7 @@ async def test_an_unknown_update_that_is_sent_again_counts_twice() -> None:
         assert getattr(answers[0], "outcome", None) == "unknown", answers
         del requests.respond
         owner = cluster.hosts[a.runtime.stores.replica.owners("s", key)[1]]
-        counter = owner.store("s").pn_counter(key)
+        counter = owner.store("s", consistency="eventual").pn_counter(key)
         seen = await counter.value()
         while seen == 0:
             await owner.runtime.stores.request_handler.plane.notification.wait(
@@ -124,7 +124,7 @@ async def test_a_read_at_a_host_that_owns_nothing_of_the_key() -> None:
     async with VirtualCluster.local(5, **FAST) as cluster:
         hosts = list(cluster.hosts.values())
         a = hosts[0]
-        store = a.store("s")
+        store = a.store("s", consistency="eventual")
         await store.put("warm", 1)
         for host in hosts:
             await until(host, lambda h=host: h.runtime.stores.request_handler.plane.epoch)
@@ -141,7 +141,7 @@ async def test_a_bound_that_goes_by_links_is_found(harness: StoreCluster) -> Non
 
     a, b, c = harness.hosts
     name = harness.name()
-    store, other = a.store(name), b.store(name)
+    store, other = a.store(name, consistency="eventual"), b.store(name, consistency="eventual")
     await store.put("k", "old", wait_for=3)
     await other.get("k")
     b.runtime.stores.on_message = lambda peer, message: None  # type: ignore[method-assign]

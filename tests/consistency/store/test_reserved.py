@@ -46,14 +46,14 @@ def test_a_forgotten_prefix_is_caught(monkeypatch):
 @pytest.mark.runner(run=run_real)
 async def test_every_store_that_quorate_makes_is_refused_on_a_host_and_over_http():
     async with served() as host, AdminClient(host.admin_address, None, 60) as client:
-        await host.store("s").put("k", 1, request_id="r")
+        await host.store("s", consistency="eventual").put("k", 1, request_id="r")
         await host.topic("news").publish("subject", 1)
         internal = {*host.runtime.stores.replica.stores(), "quorate.agents"} - {"s"}
         assert len(internal) >= 3
         for name in internal:
             with pytest.raises(UsageError, match="quorate's own"):
-                host.store(name)
+                host.store(name, consistency="eventual")
             with pytest.raises(Problem, match="quorate's own") as refused:
                 await client.ask("GET", path("stores", name, "keys"))
             assert refused.value.body["status"] == 400
-        await host.store("quorate.mine").put("k", 1)
+        await host.store("quorate.mine", consistency="eventual").put("k", 1)

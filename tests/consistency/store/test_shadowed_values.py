@@ -17,7 +17,7 @@ async def test_a_deleted_value_does_not_come_back_when_the_tombstone_is_old(
     harness: StoreCluster,
 ) -> None:
     hosts, name = harness.hosts, harness.name()
-    stores = [host.store(name) for host in hosts]
+    stores = [host.store(name, consistency="eventual") for host in hosts]
     await stores[0].put("hides", 1, consistency="strong")
     await stores[0].put("never strong", 1)
     for key in ("hides", "never strong"):

@@ -24,7 +24,7 @@ class Scene:
 
     def __init__(self, cluster: VirtualCluster, **options: Any) -> None:
         self.cluster, self.a = cluster, cluster.hosts["a"]
-        self.store = self.a.store("s", **options)
+        self.store = self.a.store("s", consistency="eventual", **options)
         self.key, self.owners = "", list[str]()
 
     async def prepare(self) -> None:
@@ -103,7 +103,7 @@ def test_a_write_goes_to_an_owner_that_answers(requests_arrive: bool) -> None:
 async def test_a_write_avoids_an_owner_whose_disk_has_stalled(s: Scene, /, reads: bool) -> None:
     disk = s.cluster.world.machines[s.owners[0]].disk.model
     disk.hung = True
-    await s.cluster.hosts[s.owners[1]].store("s").put(s.key, 1)
+    await s.cluster.hosts[s.owners[1]].store("s", consistency="eventual").put(s.key, 1)
     for _ in range(12):
         if reads:
             await s.store.get(s.key)
@@ -144,7 +144,7 @@ async def test_an_owner_whose_link_broke_is_avoided_for_a_while_unless_it_is_nee
 async def test_a_write_prefers_a_slow_link_to_a_stalled_disk(s: Scene, /) -> None:
     disk = s.cluster.world.machines[s.owners[0]].disk.model
     disk.hung = True
-    await s.cluster.hosts[s.owners[1]].store("s").put(s.key, 1)
+    await s.cluster.hosts[s.owners[1]].store("s", consistency="eventual").put(s.key, 1)
     for peer in s.owners[1:]:
         s.cluster.world.network.links[peer, "a"].fault.slow_s = 0.5
     await asyncio.sleep(1.5)  # tidy-ok: virtual time
@@ -190,7 +190,7 @@ async def test_a_write_is_stored_here_when_all_owners_are_silent(
             assert (await write).replicas == ("a",)
     s.heal()
     await asyncio.sleep(2)  # tidy-ok: virtual time
-    there = s.cluster.hosts[s.owners[0]].store("s")
+    there = s.cluster.hosts[s.owners[0]].store("s", consistency="eventual")
     assert await (there.pn_counter(s.key).value() if counter else there.get(s.key)) == 2
 
 

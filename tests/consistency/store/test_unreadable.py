@@ -39,7 +39,7 @@ def same(found: dict[str, Any]) -> None:
 
 async def write(folder: Path) -> None:
     async with Host.open(folder) as host:
-        store = host.store("s")
+        store = host.store("s", consistency="eventual")
         for name, value in VALUES.items():
             await host.kv.put(f"k/{name}", value)
             await store.put(name, value)
@@ -58,7 +58,7 @@ async def read(folder: Path) -> None:
             if event.key == "k/plain":
                 break
         same(seen)
-        store = host.store("s")
+        store = host.store("s", consistency="eventual")
         same({name: (await store.get_entry(name)).value for name in VALUES})
         same(await store.or_map("map").value())
         events = await store.events("log").read()
