@@ -1,13 +1,12 @@
-"""Paginated results: await one page, or iterate over every row.
+"""Listings: await all rows or one page, or iterate over any number of rows.
 
-A list is never truncated silently: each page says where the next one begins. `Pages` is a
-coroutine, so a task can run it, it runs only once, and it reads nothing until it is started.
+A listing is never truncated silently. Without `limit=` it is complete or raises, and with it, each
+page says where the next one begins. `Pages` is a coroutine, so a task can run it, it runs only
+once, and it reads nothing until it is started.
 """
 
 from __future__ import annotations
 
-import atexit
-import weakref
 from collections.abc import (
     AsyncIterator,
     Awaitable,
@@ -17,24 +16,20 @@ from collections.abc import (
     Iterable,
     Sequence,
 )
-from contextlib import suppress
 from typing import Any, Final, TypeVar, cast
 
-from quorate.core.errors import QuorateError
+from quorate.core.errors import LimitExceeded, UsageError
 
 T = TypeVar("T")
 
 PAGE_BYTES_MAX = 14 << 20
-"""The size limit of a page's rows. A message to a client or to another host holds 16 MiB."""
+"""The size limit of a page's rows, and of a complete listing. A message holds 16 MiB."""
 ROW_BYTES = 96
 """An upper bound on what a row's numbers and framing add to the size of its strings."""
-DEFAULT_LIMIT: Final = int("1000")
-"""The default of `limit=`. It is a new object, so that `is` tells it from a caller's own 1000."""
-NEXT_PAGE_S: Final = 5.0
-"""How long a caller has to ask for the next page, after it has dropped the first."""
-
-cut_reads: dict[str, object] = {}
-"""A token for each method whose result the default limit has cut, until a caller continues."""
+PAGE_ROWS: Final = 1000
+"""The size of the pages that are read for a caller who gives no `limit=`."""
+ALL_ROWS: Final = PAGE_BYTES_MAX // ROW_BYTES + 1
+"""As a page size, asks for every row in one read: the size in bytes is always reached first."""
 
 
 class PageBudget:
@@ -100,111 +95,98 @@ def size_of(value: object) -> int:
 
 
 class Page(list[T]):
-    """A list of rows that were read at one revision."""
-
-    _method = ""
+    """The rows of a listing, or one page of them."""
 
     def __init__(self, rows: Iterable[T] = (), after: str | None = None, cursor: int = 0) -> None:
         super().__init__(rows)
-        self._after = after
+        self.after = after
+        """The `after` argument for the next page, or None if no rows follow."""
         self.cursor = cursor
         """Pass this to `watch(after=...)` to receive every change since the page was read."""
 
-    @property
-    def after(self) -> str | None:
-        """The `after` argument for the next page, or None if this is the last page.
 
-        Raises:
-            AttributeError: The page is not read yet. A page that defers its read handles that.
-        """
-        after = self._after
-        cut_reads.pop(self._method, None)
-        return after
-
-    @after.setter
-    def after(self, after: str | None) -> None:
-        self._after = after
+ReadPage = Callable[[str, int], Awaitable[Page[T]]]
+"""Returns the page after a cursor, given the most rows."""
 
 
-class CutList(list[T]):
-    """A plain list that, unlike `list`, can be passed to `expect_next_page`."""
-
-    _method = ""
-
-
-P = TypeVar("P", Page[Any], CutList[Any])
+def check_limit(limit: object, rows_max: int) -> None:
+    """Raise `UsageError` unless the argument `limit=` is None or in its range."""
+    if limit is not None and (not isinstance(limit, int) or not 0 < limit <= rows_max):
+        raise UsageError(f"limit must be 1 to {rows_max}, not {limit!r:.60}")
 
 
-def expect_next_page(page: P, method: str) -> P:
-    """Return a page that the default limit has cut, and warn unless the caller continues.
-
-    A caller may work on a page for any time, so the wait begins when it drops the page.
-    """
-    import asyncio  # tidy-ok: for the timer of a warning; the command line must start without it
-
-    page._method = method  # pyright: ignore[reportPrivateUsage]
-    token = cut_reads.setdefault(method, object())
-
-    held = weakref.ref(page)
-
-    def check(was_dropped: bool) -> None:
-        if was_dropped:
-            _warn_of_cut(method, token)
-        elif cut_reads.get(method) is token:
-            asyncio.get_running_loop().call_later(NEXT_PAGE_S, check, held() is None)
-
-    with suppress(RuntimeError):  # there is no loop, so the exit reports it
-        check(was_dropped=False)
-    return page
+def too_long(method: str, loop: str = "`async for`") -> LimitExceeded:
+    """Return the error for a listing that is too large to be returned whole."""
+    return LimitExceeded(
+        f"{method}() has more than {PAGE_BYTES_MAX} bytes of rows: iterate with {loop}, or "
+        "read pages with limit= and after="
+    )
 
 
-def _warn_of_cut(method: str, token: object) -> None:
-    from quorate.core.usage_warnings import warn_once  # the command line needs no `logging`
+class WholeListing(Page[T]):
+    """Collects the pages of a listing, within `PAGE_BYTES_MAX`."""
 
-    if cut_reads.get(method) is token:
-        warn_once(
-            ("default limit", method),
-            f"{method}() returned only its first page, of up to {DEFAULT_LIMIT} rows, and the rest "
-            "was not read: continue with after=, or pass limit= if one page is enough",
-        )
+    def __init__(self, method: str, after: str, shown: Callable[[T], object] | None = None) -> None:
+        super().__init__((), after)
+        self._method = method
+        self._shown = shown
+        self._budget = PageBudget(ALL_ROWS)
 
+    def add(self, page: Page[T]) -> None:
+        """Append the next page. Raises `LimitExceeded`."""
+        if not all(map(self._budget.take, map(self._shown, page) if self._shown else page)):
+            raise too_long(self._method)
+        self.extend(page)
+        self.after = page.after
+        self.cursor = self.cursor or page.cursor
 
-@atexit.register
-def _warn_at_exit() -> None:
-    for method, token in list(cut_reads.items()):
-        _warn_of_cut(method, token)
-
-
-def _watched(method: str, after: str, limit: int) -> str:
-    """Return `method` if its first page may need a warning, or else an empty string."""
-    if after:
-        cut_reads.pop(method, None)
-    return method if limit is DEFAULT_LIMIT and not after else ""
+    def page(self) -> Page[T]:
+        return Page(self, None, self.cursor)
 
 
 class Pages(Coroutine[Any, Any, Page[T]]):
-    """A paginated result. Await it for the first `Page`, or use `async for` to get every row."""
+    """A listing. Await it for all rows, or for one `Page` if it has a `limit`.
+
+    `async for` reads any number of rows, a page at a time.
+    """
 
     def __init__(
         self,
-        read: Callable[[str], Coroutine[Any, Any, Page[T]]],
+        read: ReadPage[T],
         after: str,
-        limit: int = 0,
-        method: str = "",
+        limit: int | None,
+        method: str,
+        *,
+        is_snapshot: bool = False,
+        shown: Callable[[T], object] | None = None,
     ) -> None:
-        """`read(after)` returns one page. `limit` and `method` are for `expect_next_page`."""
-        self._read = read
-        self._method = _watched(method, after, limit)
-        self._first = self._read_first() if self._method else read(after)
+        """`method` names the listing in errors, and `shown` gives the plain values of a row.
+
+        With `is_snapshot`, `read` accepts `ALL_ROWS`, and answers it from one revision.
+        """
+        self._read, self._after, self._limit, self._method = read, after, limit, method
+        self._is_snapshot = is_snapshot
+        self._shown = shown
+        self._first = self._read_first()
 
     async def _read_first(self) -> Page[T]:
-        page = await self._read("")
-        with suppress(QuorateError):  # the caller has its page
-            # A full page may be the last.
-            if self._method and page.after is not None and await self._read(page.after):
-                return expect_next_page(page, self._method)
-        cut_reads.pop(self._method, None)  # a loop has read and deleted the earlier pages
-        return page
+        if self._limit is not None:
+            return await self._read(self._after, self._limit)
+        if self._is_snapshot:
+            try:
+                page = await self._read(self._after, ALL_ROWS)
+            except LimitExceeded as error:
+                raise too_long(self._method) from error
+            except UsageError:
+                pass  # a host of 0.4 refuses that page size; any other mistake is raised again
+            else:
+                if page.after is not None:
+                    raise too_long(self._method)
+                return page
+        whole = WholeListing(self._method, self._after, self._shown)
+        while whole.after is not None:
+            whole.add(await self._read(whole.after, PAGE_ROWS))
+        return whole.page()
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
         return self._first.__await__()
@@ -222,28 +204,28 @@ class Pages(Coroutine[Any, Any, Page[T]]):
         self._first.close()
 
     async def __aiter__(self) -> AsyncIterator[T]:
-        self._method = ""
+        self._limit = size = PAGE_ROWS if self._limit is None else self._limit
         page = await self._first
         while True:
             for row in page:
                 yield row
             if page.after is None:
                 return
-            page = await self._read(page.after)
+            page = await self._read(page.after, size)
 
 
 def paged(
-    read: Callable[[str], Awaitable[Sequence[T]]],
+    read: Callable[[str, int], Awaitable[Sequence[T]]],
     after: str,
-    limit: int,
+    limit: int | None,
+    method: str,
     key: Callable[[T], str] = str,
-    method: str = "",
 ) -> Pages[T]:
-    """Wrap `read(after)`, which returns a `Page`, or `limit` rows unless it has reached the end."""
+    """Wrap `read(after, size)`, which returns a `Page`, or `size` rows unless it is at the end."""
 
-    async def page(after: str) -> Page[T]:
-        rows = await read(after)
-        return rows if isinstance(rows, Page) else Page(rows, following(rows, limit, key))
+    async def page(after: str, size: int) -> Page[T]:
+        rows = await read(after, size)
+        return rows if isinstance(rows, Page) else Page(rows, following(rows, size, key))
 
     return Pages(page, after, limit, method)
 
@@ -260,37 +242,12 @@ class LocalPages(Page[T]):
     acknowledged on any host.
     """
 
-    def __init__(
-        self,
-        read: Callable[[str], Page[T]],
-        catch_up: Callable[[], Awaitable[object]],
-        after: str,
-        read_async: Callable[[str], Awaitable[Page[T]]] | None = None,
-        *,
-        limit: int = 0,
-        method: str = "",
-    ) -> None:
-        self._method = _watched(method, after, limit)
-        self._read, self._catch_up, self._from = read, catch_up, after
-        self._read_async = read_async
-        """Reads the awaited pages of a listing that must yield to the event loop."""
-        self._read_own()
-
-    def _read_own(self) -> None:
-        page = self._read(self._from)
+    def __init__(self, page: Page[T], current: Callable[[], Pages[T]]) -> None:
         super().__init__(page, page.after, page.cursor)
-        if self._method and page.after is not None:
-            expect_next_page(self, self._method)
-
-    async def _page(self, after: str) -> Page[T]:
-        if after == self._from:
-            await self._catch_up()
-        return await self._read_async(after) if self._read_async else self._read(after)
+        self._current = current
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
-        cut_reads.pop(self._method, None)  # its own rows are not used
-        return Pages(self._page, self._from, DEFAULT_LIMIT, self._method).__await__()
+        return self._current().__await__()
 
     def __aiter__(self) -> AsyncIterator[T]:
-        cut_reads.pop(self._method, None)
-        return aiter(Pages(self._page, self._from))
+        return aiter(self._current())

@@ -20,7 +20,7 @@ import signal
 import pytest
 from hypothesis import Phase, settings
 
-from quorate.core import pagination, usage_warnings
+from quorate.core import usage_warnings
 from quorate.hosts.settings.interpreter import tune_interpreter
 from tests import async_tests, cpu_times, fair_time, groups, hypothesis_constants, rotation
 from tests.loopback import plugin as loopback_plugin
@@ -75,7 +75,6 @@ def pytest_assertrepr_compare():
 
 def pytest_runtest_protocol(item):
     usage_warnings.warned.clear()
-    pagination.cut_reads.clear()
     # A stopped cluster is one large cycle. Left to the collector's thresholds, gigabytes of them
     # pile up. Freezing the survivors limits the next collection to one test's objects.
     if item.get_closest_marker("computed"):

@@ -22,7 +22,7 @@ from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import UsageError
 from quorate.core.group.watch import as_type
-from quorate.core.pagination import DEFAULT_LIMIT, CutList, cut_reads, expect_next_page
+from quorate.core.pagination import ALL_ROWS, PageBudget, check_limit, too_long
 from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 
@@ -265,7 +265,7 @@ class EventLog:
         after: Place = None,
         level: ReadLevel | None = None,
         session: Any = None,
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         timeout: float | None = None,
     ) -> list[Event]:
         """Read a range of events in order.
@@ -282,35 +282,31 @@ class EventLog:
             level: The read level. Defaults to `session` if a session is given, `latest` for an
                 agent's strong log, `linearizable` for a store's, and `local` otherwise.
             session: The session to read in.
-            limit: The maximum number of events, from 1 to 10,000.
+            limit: Return only the first this many events, from 1 to 10,000.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
 
         Returns:
-            The first `limit` events of the range.
+            The events of the range.
 
         Raises:
             UsageError: A position or the limit is invalid.
+            LimitExceeded: There is no `limit`, and the events exceed 14 MiB.
             Unavailable: The read level could not be satisfied before the deadline.
         """
-        if not 1 <= limit <= READ_EVENTS_MAX:
-            raise UsageError(f"limit must be 1 to {READ_EVENTS_MAX}, not {limit!r}")
+        check_limit(limit, READ_EVENTS_MAX)
         how = self._how(level, session, timeout)
         start = await (self._start(from_, how) if after is None else self._version(after, how))
         target = await self._target(to, how)
-        if after is not None or from_:
-            cut_reads.pop(_READ, None)
-        may_warn = limit is DEFAULT_LIMIT and after is None
-        found: list[Event] = []
+        found, budget = list[Event](), PageBudget(ALL_ROWS)
         async with aclosing(self._reading.walk(start, target, how)) as walk:
             async for event, counts in walk:
-                if len(found) < limit:
-                    self._saw(event)
-                    if counts:
-                        found.append(event)
-                    if len(found) >= limit and not may_warn:
-                        break
-                elif counts:
-                    return expect_next_page(CutList(found), _READ)
+                self._saw(event)
+                if counts:
+                    if limit is None and not budget.take(event):
+                        raise too_long(_READ, "`async for` over watch()")
+                    found.append(event)
+                if len(found) == limit:
+                    break
         return found
 
     async def version(
@@ -347,7 +343,6 @@ class EventLog:
         Returns:
             A version to pass as `after` to `read` or `watch`.
         """
-        cut_reads.pop(_READ, None)
         version = dict(before or {})
         for event in events:
             version[event.strand] = max(event.number, version.get(event.strand, 0))

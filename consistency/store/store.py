@@ -37,7 +37,7 @@ from quorate.core import codec, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NotFound, UsageError, WrongType
-from quorate.core.pagination import DEFAULT_LIMIT, Pages, paged
+from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.core.typed import D, TypeForm, V, W
@@ -469,7 +469,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         prefix: str = "",
         *,
         after: str = "",
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         timeout: float | None = None,
     ) -> Pages[str]:
         """List keys in sorted order.
@@ -480,18 +480,18 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         Args:
             prefix: List only keys that start with this string.
             after: List only keys that sort after this one.
-            limit: The page size, from 1 to 10,000.
+            limit: Return one page of at most this many keys, from 1 to 10,000.
             timeout: Seconds to wait for each page. Defaults to the host's `timeout_s`.
 
         Returns:
-            An object to `await` for the first page, or to iterate with `async for` for all keys.
+            The listing, as for `kv.range`. Await it, or use `async for`.
 
         Raises:
             UsageError: An argument is invalid.
             Stopped: The host has stopped.
         """
         return paged(
-            lambda at: self._keys_behind(prefix, at, limit, timeout),
+            lambda at, size: self._keys_behind(prefix, at, size, timeout),
             after,
             limit,
             method="Store.keys",

@@ -11,6 +11,8 @@ from typing import Any
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.store import Store
 from quorate.core import typed
+from quorate.core.group.read_modify_write import applied, updated
+from quorate.core.typed.defaults import own_copy
 
 
 class TypedStore(Store[Any]):
@@ -41,8 +43,9 @@ class TypedStore(Store[Any]):
         self, key: str, fn: Callable[[Any], Any], *, default: Any = None, **options: Any
     ) -> Receipt:
         def change(value: Any) -> Any:
-            present = default if value is typed.MISSING else self._made(key, value)
-            return self._checked(key, fn(present))
+            if value is typed.MISSING:
+                return applied(fn, own_copy(default), self._kind, self._describe(key))
+            return updated(fn, value, self._kind, self._describe(key))
 
         return await super().update(key, change, default=typed.MISSING, **options)
 

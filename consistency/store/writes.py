@@ -38,8 +38,8 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
+from quorate.core.group import read_modify_write
 from quorate.core.group.loop_guard import fail_soon
-from quorate.core.group.read_modify_write import warn_if_changed_in_place
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
 
@@ -488,13 +488,5 @@ def _used_at_another_level(what: str, request_id: str, level: str) -> UsageError
 
 
 def applied(function: Function, present: Any, stored: bytes | None, what: str) -> Any:
-    """Return `function(present)`. Raises `UsageError` if the result is awaitable."""
-    value = function(present)
-    if hasattr(value, "__await__"):
-        value.close()
-        raise UsageError(
-            f"{what}: the function passed to update() must be synchronous, not a coroutine function"
-        )
-    if value is None:
-        warn_if_changed_in_place(present, stored)
-    return value
+    """Return `function(present)`. Raises `UsageError` if the result is awaitable or None."""
+    return read_modify_write.applied(function, present, None, what)

@@ -41,10 +41,11 @@ from quorate.core.machine.commands import Command, Ttl
 from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import check_key_count
-from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
+from quorate.core.pagination import Page, Pages, check_limit
 from quorate.core.retry import Retry, retry_of
 from quorate.core.tuples import maker
 from quorate.core.typed import UNTYPED, D, TypeForm, V
+from quorate.core.typed.defaults import own_copy
 from quorate.core.usage_warnings import check_untyped_read
 from quorate.core.value_checks import check_text
 
@@ -235,7 +236,7 @@ class KV:
             retry: A `Retry` or a number of attempts, as for `put`.
 
         Returns:
-            A receipt whose `deleted` is 1 if the key existed, and otherwise 0.
+            A receipt that is true if the key existed. Its `deleted` is then 1, and otherwise 0.
 
         Raises:
             CompareFailed: The key does not have `version`.
@@ -267,7 +268,8 @@ class KV:
             retry: A `Retry` or a number of attempts, as for `put`.
 
         Returns:
-            The receipt of the last batch, with the total number of keys in `deleted`.
+            The receipt of the last batch, with the total number of keys in `deleted`. It is true
+            if any key was deleted.
 
         Raises:
             Unavailable: The cluster did not confirm a batch. Earlier batches remain deleted.
@@ -404,7 +406,8 @@ class KV:
             key: The key to update.
             fn: A plain (not async) function from the current value to the new one.
             type: The type to convert the stored value to. The result of `fn` must match it too.
-            default: The value that `fn` receives if the key does not exist.
+                Stored fields that the type does not read are kept.
+            default: `fn` receives a copy of this if the key does not exist.
             ttl: Seconds after which the key is deleted. Ignored if the key already has an expiry.
             timeout: Seconds for the whole update. Defaults to the host's `timeout_s`, which
                 restarts after each earlier update of this process, and after up to 1,000 conflicts.
@@ -416,7 +419,7 @@ class KV:
 
         Raises:
             WrongType: The stored value or the result of `fn` does not match `type`.
-            UsageError: `fn` is async, or its result cannot be encoded.
+            UsageError: `fn` is async, or its result is None or cannot be encoded.
             NotCommitted: Other writers kept changing the key until the deadline.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
@@ -514,7 +517,7 @@ class KV:
             retry: A `Retry` or a number of attempts, as for `put`.
 
         Returns:
-            Which branch ran, and the result of each of its operations.
+            The result of each operation of the branch that ran. It is true if `Then` ran.
 
         Raises:
             UsageError: A part is invalid or repeated.
@@ -588,7 +591,7 @@ class KV:
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
 
         Returns:
-            The value, or `default`.
+            The value, or a copy of `default`.
 
         Raises:
             WrongType: The value does not match `type`.
@@ -602,7 +605,7 @@ class KV:
         if row is not None and row.value[:1] == MARK:
             row = await self._group.large.current_row(row, self._ns, timeout)
         if row is None:
-            return default
+            return own_copy(default)
         value = codec.read_value(row.value, "key", key)
         if default is not None and type is None:
             check_untyped_read(value, default, f"key {key!r}")
@@ -671,36 +674,38 @@ class KV:
         prefix: str = "",
         *,
         after: str = "",
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         reverse: bool = False,
         level: Level = "linearizable",
         timeout: float | None = None,
     ) -> Pages[Record]:
-        """List the records with a key prefix, in key order. Each page is read at one revision.
+        """List the records with a key prefix, in key order.
 
         Args:
             prefix: The prefix of the keys. By default all keys are listed.
             after: List only keys after this one. Pass `page.after` to get the next page.
-            limit: The maximum number of records in a page, from 1 to 10,000.
+            limit: Return one page of at most this many records, from 1 to 10,000.
             reverse: List in descending order. `after` then selects the keys below it.
             level: `"linearizable"`, or `"local"` for this host's possibly stale copy.
             timeout: Seconds to wait for each page. Defaults to the host's `timeout_s`.
 
         Returns:
-            The pages. Await the result for the first page, or use `async for` for every record.
+            The listing. Await it for all records or one page, from one revision. `async for` reads
+            any number of records, each page from its own revision.
 
         Raises:
             UsageError: `limit` is out of range.
+            LimitExceeded: The listing was awaited without `limit`, and exceeds 14 MiB. Values of
+                more than 1 MiB have a separate limit of 128 MiB.
             Unavailable: The cluster did not answer in time.
         """
 
-        async def read(after: str) -> Page[Record]:
-            if not 0 < limit <= RANGE_KEYS_MAX:
-                raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}, not {limit!r}")
+        async def read(after: str, size: int) -> Page[Record]:
+            check_limit(limit, RANGE_KEYS_MAX)
             check_text(prefix, "a prefix")
             check_text(after)
             query = Machine.kv_page_reverse if reverse else Machine.kv_page
-            args = (prefix, after, self._ns, limit)
+            args = (prefix, after, self._ns, size)
             page = await self._group.read(level, timeout, query, *args)
             rows, more, revision = page
             if any(row.value[:1] == MARK for row in rows):
@@ -710,7 +715,7 @@ class KV:
                 more = more or len(rows) < len(listed)
             return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)
 
-        return Pages(read, after, limit, "kv.range")
+        return Pages(read, after, limit, "kv.range", is_snapshot=True)
 
     def watch(
         self,

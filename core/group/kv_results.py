@@ -13,7 +13,6 @@ from quorate.core.machine import results
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.records import KvRecord
 from quorate.core.pagination import Page
-from quorate.core.usage_warnings import warn_once
 
 
 class Receipt(NamedTuple):
@@ -53,7 +52,10 @@ class Record(NamedTuple):
 
 
 class Deleted(NamedTuple):
-    """The confirmation of a delete: a `Receipt`'s fields, and the number of keys in `deleted`."""
+    """The confirmation of a delete: a `Receipt`'s fields, and the number of keys in `deleted`.
+
+    It is true only if something was deleted.
+    """
 
     term: int
     index: int  # type: ignore[assignment]  # pyright: ignore[reportIncompatibleMethodOverride]
@@ -62,11 +64,11 @@ class Deleted(NamedTuple):
     level: str = "strong"
 
     def __bool__(self) -> bool:
-        return self.deleted > 0 or _true_anyway("Deleted", "deleted")
+        return self.deleted > 0
 
 
 class TxnResult(NamedTuple):
-    """The outcome of a transaction."""
+    """The outcome of a transaction. It is true only if the conditions held."""
 
     succeeded: bool
     """True if `Then` ran, and False if `Else` ran."""
@@ -79,13 +81,7 @@ class TxnResult(NamedTuple):
     receipt: Receipt
 
     def __bool__(self) -> bool:
-        return self.succeeded or _true_anyway("TxnResult", "succeeded")
-
-
-def _true_anyway(result: str, field: str) -> bool:
-    """Return True, on which a test for None may rely, and warn of a test for success."""
-    warn_once(result, f"a {result} is true even if nothing was changed: test its `{field}` instead")
-    return True
+        return self.succeeded
 
 
 def record_of(row: KvRecord) -> Record:

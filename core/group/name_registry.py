@@ -23,7 +23,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.machine.limits import LEASE_ATTACHMENTS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
-from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
+from quorate.core.pagination import Page, Pages, check_limit
 from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 from quorate.core.value_checks import check_text
@@ -326,7 +326,7 @@ class Registry:
         pattern: str | None = None,
         *,
         prefix: str = "",
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
@@ -336,36 +336,35 @@ class Registry:
         Args:
             pattern: A pattern that names must match, in which `*` matches any characters.
             prefix: A prefix that names must have.
-            limit: The maximum number of bindings in a page, from 1 to 10,000.
+            limit: Return one page of at most this many bindings, from 1 to 10,000.
             after: List only names after this one. Pass `page.after` to get the next page.
             level: `"local"` for this host's possibly stale copy, or `"linearizable"`.
             timeout: Seconds to wait for each page. Defaults to the host's `timeout_s`.
 
         Returns:
-            The pages. Await the result for the first page, or use `async for` for every binding.
+            The listing, as for `kv.range`. Await it, or use `async for`.
 
         Raises:
             UsageError: `limit` is out of range.
             Unavailable: The cluster did not answer in time.
         """
 
-        async def read(after: str) -> Page[Name]:
-            if not 0 < limit <= LIST_NAMES_MAX:
-                raise UsageError(f"limit must be 1 to {LIST_NAMES_MAX}, not {limit!r}")
+        async def read(after: str, size: int) -> Page[Name]:
+            check_limit(limit, LIST_NAMES_MAX)
             for text in (prefix, after, "" if pattern is None else pattern):
                 check_text(text, "a part of a name")
             rows, more, revision = await self._group.read(
-                level, timeout, Machine.names_page, prefix, pattern, after, limit
+                level, timeout, Machine.names_page, prefix, pattern, after, size
             )
             return Page(map(name_of, rows), rows[-1].name if more else None, revision + 1)
 
-        return Pages(read, after, limit, "registry.list")
+        return Pages(read, after, limit, "registry.list", is_snapshot=True)
 
     def find(
         self,
         text: str,
         *,
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
@@ -374,13 +373,13 @@ class Registry:
 
         Args:
             text: The substring, which must not contain `*`.
-            limit: The maximum number of bindings in a page, from 1 to 10,000.
+            limit: Return one page of at most this many bindings, from 1 to 10,000.
             after: List only names after this one. Pass `page.after` to get the next page.
             level: `"local"` for this host's possibly stale copy, or `"linearizable"`.
             timeout: Seconds to wait for each page. Defaults to the host's `timeout_s`.
 
         Returns:
-            The pages. Await the result for the first page, or use `async for` for every binding.
+            The listing, as for `kv.range`. Await it, or use `async for`.
 
         Raises:
             UsageError: `text` contains `*`, or `limit` is out of range.

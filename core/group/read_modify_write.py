@@ -28,7 +28,7 @@ from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
 from quorate.core.retry import Retry
-from quorate.core.usage_warnings import warn_once
+from quorate.core.typed.defaults import own_copy
 
 CONFLICTS_MAX = 1000
 """After this many lost compares, a deadline is no longer extended."""
@@ -170,30 +170,40 @@ def comparable(part: Any) -> Any:
     return part
 
 
-def warn_if_changed_in_place(value: object, stored: bytes | None) -> None:
-    """Warn if a function of `update` that returned None has changed `value`, read from `stored`."""
-    # A function may return None for a value that it has emptied. Comparing reprs works for NaN.
-    if value and stored and repr(value) != repr(codec.decode_value(stored)):
-        warn_once(
-            "update without a result",
-            "the function passed to update() changed its argument and returned None, so None "
-            "replaces the stored value: return the new value",
-        )
-
-
 def modified(
     fn: Callable[[Any], Any], default: Any, kind: Any, key: str, data: bytes | None
 ) -> bytes:
     """Apply a user's function to an encoded value, or to `default`, and encode its result."""
-    present = default if data is None else codec.read_value(data, "key", key)
-    if data is not None and kind is not None:
-        present = typed.read(present, kind, f"key {key!r}")
+    if data is None:
+        return codec.encode_value(applied(fn, own_copy(default), kind, f"key {key!r}"))
+    stored = codec.read_value(data, "key", key)
+    return codec.encode_value(updated(fn, stored, kind, f"key {key!r}"))
+
+
+def updated(fn: Callable[[Any], Any], stored: Any, kind: Any, what: str) -> Any:
+    """Apply a user's function to a decoded value. Fields that `kind` does not read are kept."""
+    if kind is None:
+        return applied(fn, stored, None, what)
+    present, unread = typed.read_for_update(stored, kind, what)
+    value = applied(fn, present, kind, what)
+    if unread is None:
+        return value
+    return unread.restore(value, codec.decode_value(codec.encode_value(value)))
+
+
+def applied(fn: Callable[[Any], Any], present: Any, kind: Any, what: str) -> Any:
+    """Return `fn(present)`. Raises `UsageError` unless that is a value of the type `kind`."""
     value = fn(present)
     if hasattr(value, "__await__"):
         value.close()
-        raise UsageError("update() takes a plain function, not a coroutine function")
+        raise UsageError(
+            f"{what}: update() takes a plain, synchronous function, not a coroutine function"
+        )
+    if value is None:
+        raise UsageError(
+            f"{what}: the function passed to update() returned None, so nothing was stored: "
+            "return the new value, or use put() to store None"
+        )
     if kind is not None:
-        typed.check(value, kind, f"the new value of key {key!r}")
-    elif value is None:
-        warn_if_changed_in_place(present, data)
-    return codec.encode_value(value)
+        typed.check(value, kind, f"the new value of {what}")
+    return value

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 from quorate.core.errors import UsageError, WrongType  # tidy-ok: errors lie below everything
 from quorate.core.typed import deserialize
 from quorate.core.typed.compiler import Compiler
-from quorate.core.typed.details import MarkedValue, restore_unset, with_details
+from quorate.core.typed.details import MarkedValue, restore_unset, unmarked, with_details
 from quorate.core.typed.discarded_fields import CompletedRead
 from quorate.core.typed.exact_types import Check, exact_check
 from quorate.core.typed.round_trip import Tolerance, difference
 from quorate.core.typed.serialize import Inspect, flatten
 from quorate.core.typed.type_hints import Hint, Scope
+from quorate.core.typed.unread_fields import UnreadFields, unread_fields
 from quorate.core.value_checks import is_plain  # tidy-ok: it classifies values for the codec too
 
 if TYPE_CHECKING:
@@ -174,6 +175,16 @@ def read(value: object, wanted: TypeForm[T], what: str) -> T:
         return _reader_of_type(wanted)(value)
     except ValueError as error:
         raise _wrong_type(wanted, what, error) from error
+
+
+def read_for_update(value: object, wanted: Any, what: str) -> tuple[Any, UnreadFields | None]:
+    """Like `read`, but also return the fields that the type has not read, if there are any."""
+    reader, plain = _reader_of_type(wanted), unmarked(value)
+    try:
+        result = reader._replace(may_discard=False)(value)
+    except ValueError as error:
+        raise _wrong_type(wanted, what, error) from error
+    return result, unread_fields(CompletedRead(plain, result, reader.read), what)
 
 
 def check(value: object, wanted: Any, what: str) -> None:

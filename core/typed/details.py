@@ -54,14 +54,14 @@ def with_details(
     if plain is value or plain.__class__ not in _NESTED:
         return plain
     result = plain
-    for key, part, item in _nested_parts(value, plain):
+    for key, part, item in nested_parts(value, plain):
         if (detailed := with_details(part, item, keeps_unset, reordered)) is not item:
             if result is plain:
                 result = plain.copy()
             result[key] = detailed
     if plain.__class__ is not dict:
         return result
-    if isinstance(value := _without_root(value), dict):
+    if isinstance(value := without_root(value), dict):
         keys = list(_by_plain_key(value, plain))
         # A serialiser may change the keys, and `without_details` must be able to restore the order.
         with suppress(TypeError):
@@ -81,16 +81,16 @@ def restore_unset(value: Any, marked: Any) -> None:
     if marked.__class__ is dict and (optional := _optional_fields(value.__class__)):
         unset = [optional[key][0] for key in marked if type(key) is UnsetKey and key in optional]
         value.__pydantic_fields_set__.difference_update(unset)
-    for _, part, item in _nested_parts(value, marked):
+    for _, part, item in nested_parts(value, marked):
         restore_unset(part, item)
 
 
-def _nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
+def nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
     """Return (key or index, part of the value, plain form) for the parts that are containers."""
     is_dict = plain.__class__ is dict
     if _NESTED.isdisjoint(map(type, plain.values() if is_dict else plain)):
         return []
-    value = _without_root(value)
+    value = without_root(value)
     parts: Any = value
     if not is_dict:
         parts = dict(enumerate(parts if isinstance(value, list | tuple | deque) else ()))
@@ -112,7 +112,7 @@ def _by_plain_key(mapping: Any, plain: Any) -> dict[Any, Any]:
     return {str(key): item for key, item in mapping.items()}  # as in Pydantic's JSON form
 
 
-def _without_root(value: Any) -> Any:
+def without_root(value: Any) -> Any:
     return value.root if _is_root_model(value.__class__) else value
 
 

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from quorate.core.typed import pydantic_support
 from quorate.core.typed.exact_types import to_builtins
 from quorate.core.typed.round_trip import Tolerance, difference
-from quorate.core.typed.serialize import flatten
+from quorate.core.typed.serialize import flatten, is_same
 from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
 
 UNKNOWN_FIELDS_MAX: Final = 100
@@ -81,14 +81,14 @@ class CompletedRead(NamedTuple):
             if key in flatten(built):  # an extra or computed field, or a name only for output
                 return
         # The hosts of two releases may disagree on quorate's own classes.
-        if not owner.__module__.startswith("quorate.") and not self._is_used(key, fields):
+        if not owner.__module__.startswith("quorate.") and not self.is_used(key, fields):
             log.warning(
                 "a read discarded the field %r, which the class %s.%s does not have: see the "
                 "guide on code changes for how to add, rename or remove a field",
                 *(name, owner.__module__, owner.__qualname__),
             )
 
-    def _is_used(self, key: Any, fields: dict[Any, Any]) -> bool:
+    def is_used(self, key: Any, fields: dict[Any, Any]) -> bool:
         """Return whether the result depends on a key, as when a validator migrates an old name."""
         without = {name: part for name, part in fields.items() if name != key}
         # Omitting the key shows nothing if its value is the default, so replace it too.
@@ -96,9 +96,22 @@ class CompletedRead(NamedTuple):
         try:
             results = [self.read(_replaced(self.plain, fields, new), {}) for new in variants]
             is_random, *changes = (difference(self.result, new, _EXACTLY) for new in results)
+            if is_random:  # it has a generated ID or a timestamp, so compare the other parts
+                first, again, *others = map(flatten, (self.result, *results))
+                changes = [_differs(first, again, other) for other in others]
         except Exception:  # validators and `__eq__` are the program's own code
             return True
-        return any(changes) and not is_random
+        return any(changes)
+
+
+def _differs(first: Any, again: Any, other: Any) -> bool:
+    """Return whether `other` differs from `first` in a part in which `again` does not."""
+    if is_same(first, again):
+        return not is_same(first, other)
+    if first.__class__ is again.__class__ is other.__class__ is dict:
+        return any(_differs(part, again.get(key), other.get(key)) for key, part in first.items())
+    are_lists = first.__class__ is again.__class__ is other.__class__ is list
+    return are_lists and any(map(_differs, first, again, other))
 
 
 def _replaced(plain: Any, old: object, new: object) -> Any:

@@ -13,7 +13,7 @@ from quorate.core.background_calls import resends_refusals
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import DEFAULT_LIMIT, Page
+from quorate.core.pagination import Page
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents, Start
@@ -165,22 +165,23 @@ class RemoteAgents(Agents):
         host: str | None = None,
         status: str | None = None,
         meta: Any = None,
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         after: str = "",
     ) -> AgentPages:
         link, wanted = self._transport.link, filter_of(kind, host, status, meta)
 
-        async def scan(after: str) -> Page[AgentInfo]:
+        async def scan(after: str, limit: int) -> Page[AgentInfo]:
             names = (pattern, prefix, limit, after)
             return Page(*await link.read("agents.scan", link.timeout_s, names, tuple(wanted)))
 
-        async def read(after: str) -> Page[AgentInfo]:
+        async def read(after: str, size: int) -> Page[AgentInfo]:
             if not wanted.is_empty:
-                return await fill(scan, limit, after)
-            page = await link.read("agents.list", link.timeout_s, pattern, prefix, limit, after)
+                return await fill(scan, after, size)
+            page = await link.read("agents.list", link.timeout_s, pattern, prefix, size, after)
             return Page(*page)
 
-        return cast(AgentPages, RequestedPages(read, after, limit, "agents.list"))
+        pages = RequestedPages(read, after, limit, "agents.list", is_snapshot=wanted.is_empty)
+        return cast(AgentPages, pages)
 
     def topic(self, name: str, *, type: Any = None, **options: Any) -> RemoteTopic:
         return RemoteTopic(self._groups, name, type, **options)

@@ -14,7 +14,7 @@ from quorate.core import codec
 from quorate.core.background_calls import call_context
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.pagination import DEFAULT_LIMIT, LocalPages, Page, following
+from quorate.core.pagination import LocalPages, Page, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
@@ -244,19 +244,19 @@ class RemoteRuns(Runs):
         until: float | None = None,
         order: Order = "id",
         after: str = "",
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
     ) -> LocalPages[Run[Any]]:
         link, query = self._transport.link, Query(pattern, status, agent, since, until, order)
 
-        async def read(after: str) -> Page[Run[Any]]:
+        async def read(after: str, size: int) -> Page[Run[Any]]:
             if query == Query(pattern, status):  # only this call returns a cursor
                 rows, *more = await link.read(
-                    "runs.list", link.timeout_s, pattern, status, after, limit
+                    "runs.list", link.timeout_s, pattern, status, after, size
                 )
             else:
                 _check_limit(limit)
                 fields = query.checked(after)._asdict()
-                found = await self._request("runs.list", None, **fields, after=after, limit=limit)
+                found = await self._request("runs.list", None, **fields, after=after, limit=size)
                 rows, more = found["runs"], [found["after"]]
             return Page(
                 (RemoteRun[Any](self._transport, row["id"], None, row) for row in rows), *more

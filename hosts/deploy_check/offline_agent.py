@@ -15,6 +15,7 @@ from quorate.consistency.events.event import Keys as LogKeys
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.visible_state import View
 from quorate.core.machine.records import AgentRecord
+from quorate.core.pagination import ALL_ROWS
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.runs import proxy_interceptor
@@ -102,12 +103,12 @@ class _State(AgentState):
         keys, what = LogKeys(name, self._keys.prefix), f"uses the event log {name!r}"
 
         async def read(
-            from_: Any = 0, to: Any = None, *, level: Any = None, limit: int = 1000, **more: Any
+            from_: Any = 0, to: Any = None, *, level: Any = None, limit: Any = None, **more: Any
         ) -> list[Event]:
             if level != "linearizable" or more or not isinstance(from_, int):
                 self._refuse(what)
             events, first = list[Event](), max(1, from_)
-            for number in range(first, first + limit):
+            for number in range(first, first + (limit or ALL_ROWS)):
                 row = decoded(self._snapshot.view(keys.event(STRONG, number)).value)
                 event = None if row is None else from_row(name, STRONG, number, row)
                 if event is None or (to is not None and number > to):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpack
 
 from quorate.core import tracing, typed
@@ -27,7 +28,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
 from quorate.core.machine.large_values import is_reference
-from quorate.core.pagination import DEFAULT_LIMIT, Page, Pages
+from quorate.core.pagination import PAGE_ROWS, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
 from quorate.core.usage_warnings import warn_of_reused_id
@@ -489,32 +490,31 @@ class Queue(Generic[V]):
         )
         return Job(ref, await ref.current(read, partial(ref.with_value, timeout=timeout)))
 
-    def list(
-        self, *, status: str = "", after: str = "", limit: int = DEFAULT_LIMIT
-    ) -> Pages[Job[V]]:
+    def list(self, *, status: str = "", after: str = "", limit: int | None = None) -> Pages[Job[V]]:
         """List the jobs in ID order. Values over 1,000,000 bytes are not loaded: see `Job.value`.
 
         Args:
             status: List only "waiting", "running", "done" or "failed" jobs. By default all are
                 listed.
             after: Start after this job ID.
-            limit: The maximum number of jobs in a page, up to 10,000.
+            limit: Return one page of at most this many jobs, from 1 to 10,000.
 
         Returns:
-            A listing. Await it for one page, or use `async for` to get all jobs.
+            The listing. Await it for all jobs or one page, or use `async for` for any number.
 
         Raises:
             UsageError: `status` or `limit` is invalid.
+            LimitExceeded: The listing was awaited without `limit`, and exceeds 14 MiB.
             Unavailable: The cluster did not answer in time when a page was read.
         """
-        checks.listing(status, limit)
+        checks.listing(status, PAGE_ROWS if limit is None else limit)
 
-        async def read(after: str) -> Page[Job[V]]:
+        async def read(after: str, size: int) -> Page[Job[V]]:
             left_s = self._transport.seconds(None)
-            jobs, last = await self._jobs.page(left_s, self.name, status, after, limit)
+            jobs, last = await self._jobs.page(left_s, self.name, status, after, size)
             return Page([Job(self._ref, view) for view in jobs], last)
 
-        return Pages(read, after, limit, "Queue.list")
+        return Pages(read, after, limit, "Queue.list", shown=attrgetter("_view"))
 
     async def describe(self, *, timeout: float | None = None) -> dict[str, Any]:
         """Return the queue's current figures.

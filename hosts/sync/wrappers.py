@@ -135,7 +135,7 @@ def shown(bridge: Bridge, value: Any, again: Again | None = None) -> Any:
     """Return a value from the loop to the program, with its facades wrapped in handles."""
     kind = type(cast(object, value))
     if kind is Page:
-        value[:] = [shown(bridge, row) for row in value]  # a copy would not be warned of
+        value[:] = [shown(bridge, row) for row in value]
         return value
     if kind is list and value and is_facade(type(cast(object, value[0]))):
         return [shown(bridge, row) for row in value]

@@ -208,40 +208,6 @@ def test_a_retry_may_put_another_value_under_the_same_id(usage_log):
     assert not usage_log()
 
 
-async def update_list(values, function):
-    await values.put("items", [float("nan")])
-    await values.update("items", function)
-    return await values.get("items")
-
-
-class Cart(quorate.Agent):
-    async def update(self, name):
-        return await update_list(self.state, FUNCTIONS[name])
-
-
-FUNCTIONS = {"append": lambda items: items.append("milk"), "clear": lambda items: None}
-UPDATES = {
-    "kv": lambda host, name: update_list(host.kv, FUNCTIONS[name]),
-    "store": lambda host, name: update_list(host.store("s"), FUNCTIONS[name]),
-    "strong store": lambda host, name: update_list(
-        host.store("s", consistency="strong"), FUNCTIONS[name]
-    ),
-    "state": lambda host, name: host.agents.get(Cart, "cart").update(name),
-}
-
-
-@pytest.mark.parametrize("place", UPDATES)
-def test_an_update_that_forgets_its_result_is_reported(usage_log, place):
-    async def scenario(host):
-        assert await UPDATES[place](host, "clear") is None
-        assert not usage_log()
-        assert await UPDATES[place](host, "append") is None
-
-    on_hosts(scenario)
-    [warning] = usage_log()
-    assert "return the new value" in warning
-
-
 class Ledger(quorate.Agent):
     async def balance(self, query=None):
         return await self.state.get("balance", default=0)
@@ -252,11 +218,7 @@ class Ledger(quorate.Agent):
         await quorate.sleep(UNLOADED_S)
 
 
-def test_equal_repeats_and_an_emptied_value_are_not_reported(usage_log):
-    def remove(items):
-        items.remove("tea")
-        return items or None
-
+def test_equal_repeats_are_not_reported(usage_log):
     async def scenario(host):
         host.agents.register(Ledger)
         ledger = host.agents.get(Ledger, "ledger")
@@ -264,8 +226,6 @@ def test_equal_repeats_and_an_emptied_value_are_not_reported(usage_log):
         for query in {"a": 1, "b": 2}, {"b": 2, "a": 1}:
             await host.queue("q").put(query, request_id="job")
             await ledger.options(request_id="call").balance(query)
-        await host.kv.put("cart", ["tea"])
-        await host.kv.update("cart", remove)
 
     on_hosts(scenario)
     assert not usage_log()

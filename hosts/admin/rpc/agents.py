@@ -12,7 +12,7 @@ from typing import Any, Final, TypedDict
 from quorate.core import tracing
 from quorate.core.errors import MailboxFull, UnknownClass, Unsupported, UsageError
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import PageBudget
+from quorate.core.pagination import ALL_ROWS, PageBudget
 from quorate.core.retry import Retry
 from quorate.core.tasks import retrieve_error
 from quorate.hosts.admin.rpc.call import Call
@@ -227,7 +227,8 @@ async def inspect(call: Call, name: str, limit: int) -> Any:
 
 
 async def page(call: Call, pattern: str | None, prefix: str, limit: int, after: str) -> Any:
-    found = await call.host.agents.list(pattern, prefix=prefix, limit=limit, after=after)
+    size = None if limit == ALL_ROWS else limit
+    found = await call.host.agents.list(pattern, prefix=prefix, limit=size, after=after)
     return list(found), found.after, call.host.runtime.group.machine.revision + 1
 
 

@@ -21,6 +21,7 @@ from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
+from quorate.core.pagination import ALL_ROWS, check_limit
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
 from quorate.hosts.api.leases import check_leases
@@ -121,8 +122,9 @@ async def read(call: Call, level: str, name: str, raw_args: Any) -> Any:
     args = checked(query, raw_args, name)
     if namespace_at is not None:
         _check_namespace(args[namespace_at])
-    if any(type(limit) is int and not 0 < limit <= RANGE_KEYS_MAX for limit in args):
-        raise UsageError(f"limit must be 1 to {RANGE_KEYS_MAX}")
+    for limit in args:
+        if type(limit) is int and limit != ALL_ROWS:
+            check_limit(limit, RANGE_KEYS_MAX)
     return query(await call.host.runtime.group.read_point(level, call.left_s), *args)
 
 

@@ -38,7 +38,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import DEFAULT_LIMIT, Page, cut, following
+from quorate.core.pagination import Page, check_limit, cut, following
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import UNTYPED, TypeForm, V
@@ -54,6 +54,7 @@ from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_links import check_link
 from quorate.hosts.agents.placement import requirements
 from quorate.hosts.agents.placement.requirements import Requirements
+from quorate.hosts.agents.runs.sliced_pages import local_pages
 from quorate.hosts.model import failed_starts
 from quorate.hosts.model.classes import BUILT_IN
 from quorate.hosts.model.failed_agents import end_pause, last_pause
@@ -983,7 +984,7 @@ class Agents(PublicApi):
         host: str | None = None,
         status: str | None = None,
         meta: Any = None,
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         after: str = "",
     ) -> AgentPages:
         """List live agents, sorted by name.
@@ -996,24 +997,24 @@ class Agents(PublicApi):
             host: Only agents on the host with this ID.
             status: Only agents with this `AgentInfo.status`.
             meta: Only agents with this metadata. A dict matches metadata that has all its items.
-            limit: The page size, from 1 to 10,000.
+            limit: Return one page of at most this many agents, from 1 to 10,000.
             after: Only names that sort after this one.
 
         Returns:
-            A page of `AgentInfo` from this host's local copy. Await it for an up-to-date page, or
-            use `async for` to go through all pages. A filtered page that is not awaited covers only
-            the next 10,000 names, so it can be empty although it has an `after`.
+            A list of `AgentInfo` from this host's local copy. Await it for an up-to-date list, or
+            use `async for` for any number of agents. With `limit` and a filter, a page that is not
+            awaited covers only the next 10,000 names, so it can be empty and have an `after`.
 
         Raises:
             UsageError: `limit` is out of range, or a filter is invalid.
+            LimitExceeded: There is no `limit`, and the list exceeds 14 MiB.
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
-        if not 0 < limit <= LIST_AGENTS_MAX:
-            raise UsageError(f"limit must be 1 to {LIST_AGENTS_MAX}, not {limit!r}")
+        check_limit(limit, LIST_AGENTS_MAX)
         wanted = listing.filter_of(kind, host, status, meta)
-        size = limit if wanted.is_empty else listing.SCAN_AGENTS
 
-        def read(after: str) -> Page[AgentInfo]:
+        def read(after: str, limit: int) -> Page[AgentInfo]:
+            size = limit if wanted.is_empty else listing.SCAN_AGENTS
             records = self._group.machine.agents(prefix, pattern=pattern, limit=size, after=after)
             rows, more = cut(
                 (one for one in records if wanted.is_empty or wanted.matches(self._info(one))),
@@ -1026,17 +1027,19 @@ class Agents(PublicApi):
         def catch_up() -> Awaitable[None]:
             return self._remote.catch_up(self._until(None))
 
-        async def scan(after: str) -> Page[AgentInfo]:
+        async def scan(after: str, limit: int) -> Page[AgentInfo]:
             """Read a page, once the dormant agents of a host that has gone have a new one."""
             if status != "recovering" and self._directory.has_ended_leases():
                 machine, anywhere = self._group.machine, wanted._replace(host=None, status=None)
+                size = limit if wanted.is_empty else listing.SCAN_AGENTS
                 records = machine.agents(prefix, pattern=pattern, limit=size, after=after)
                 names = [record.name for record in records if anywhere.matches(self._info(record))]
                 await self._directory.wait_placed(names, self._until(None))
-            return read(after)
+            return read(after, limit)
 
-        read_async = scan if wanted.is_empty else partial(listing.fill, scan, limit)
-        return AgentPages(read, catch_up, after, read_async, limit=limit, method="agents.list")
+        is_all = wanted.is_empty
+        current = scan if is_all else partial(listing.fill, scan)
+        return local_pages(read, catch_up, current, after, limit, "agents.list", is_snapshot=is_all)
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._directory.location(record)
@@ -1051,16 +1054,16 @@ class Agents(PublicApi):
             record.owners,
         )
 
-    def find(self, text: str, *, limit: int = DEFAULT_LIMIT, after: str = "") -> AgentPages:
+    def find(self, text: str, *, limit: int | None = None, after: str = "") -> AgentPages:
         """List the live agents whose names contain a string, sorted by name.
 
         Args:
             text: The substring to look for.
-            limit: The page size, from 1 to 10,000.
+            limit: Return one page of at most this many agents, from 1 to 10,000.
             after: Only names that sort after this one.
 
         Returns:
-            A page of `AgentInfo`, as from `list`.
+            A list of `AgentInfo`, as from `list`.
 
         Raises:
             UsageError: `text` is empty or contains `*`, or `limit` is out of range.
@@ -1102,12 +1105,12 @@ class Agents(PublicApi):
         """
         return self._group.watch("agent", prefix, None, first_revision(after, from_revision))
 
-    def history(self, name: str, *, limit: int = 1000) -> list[dict[str, Any]]:
+    def history(self, name: str, *, limit: int | None = None) -> list[dict[str, Any]]:
         """Return an agent's lifecycle events, as far back as this host retains events.
 
         Args:
             name: The name of the agent.
-            limit: Return at most this many of the most recent events.
+            limit: Return only this many of the most recent events.
 
         Returns:
             The events, oldest first, as dicts with `revision`, `what`, `epoch`, `host` and `why`.

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core.errors import UsageError
 from quorate.core.machine.agents import agent_rows
-from quorate.core.pagination import LocalPages, Page, cut
+from quorate.core.pagination import LocalPages, Page, ReadPage, cut
 from quorate.hosts.model.former_names import former_kinds_of, kind_of
 from quorate.hosts.model.hooks import AgentHooks
 from quorate.hosts.model.start_spec import encode_meta, meta_of
@@ -86,15 +85,13 @@ def _kinds(kind: object) -> tuple[str, ...]:
     raise UsageError(f"kind= takes an agent class, a kind or a tuple of them, not {kind!r:.60}")
 
 
-async def fill(
-    scan: Callable[[str], Awaitable[Page[AgentInfo]]], limit: int, after: str
-) -> Page[AgentInfo]:
-    """Join the results of `scan(after)` until the page is full or no agents are left."""
-    page = await scan(after)
+async def fill(scan: ReadPage[AgentInfo], after: str, limit: int) -> Page[AgentInfo]:
+    """Join the results of `scan` until the page is full or no agents are left."""
+    page = await scan(after, limit)
     while True:
         rows, more = cut(page, limit)
         if more or len(rows) == limit or page.after is None:
             return Page(rows, rows[-1].name if more else page.after, page.cursor)
         await asyncio.sleep(0)
-        rest = await scan(page.after)
+        rest = await scan(page.after, limit)
         page = Page([*rows, *rest], rest.after, page.cursor)

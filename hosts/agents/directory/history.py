@@ -31,7 +31,7 @@ class AgentHistory:
         """The first revision that was not read yet."""
         self._oldest = 0
 
-    def of(self, name: str, limit: int) -> list[dict[str, Any]]:
+    def of(self, name: str, limit: int | None) -> list[dict[str, Any]]:
         """Return the last `limit` events of one agent, oldest first."""
         self._read_on()
         rows = self._rows.get(name, deque[Row]())

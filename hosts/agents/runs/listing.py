@@ -118,15 +118,14 @@ def _check_time(name: str, given: object) -> None:
 class Listing:
     """Reads the pages of one query."""
 
-    def __init__(self, group: Group, index: RunIndex, query: Query, limit: int) -> None:
+    def __init__(self, group: Group, index: RunIndex, query: Query) -> None:
         self._group = group
         self._index = index
         self._query = query
-        self._limit = limit
 
-    async def read(self, cursor: str) -> Page[Run[Any]]:
+    async def read(self, cursor: str, limit: int) -> Page[Run[Any]]:
         """Read the page after `cursor`, and ask the hosts where its open runs stand."""
-        page = await read_in_slices(self.page(cursor))
+        page = await read_in_slices(self.page(cursor, limit))
         await refresh_positions(self._group, page)
         return page
 
@@ -137,7 +136,7 @@ class Listing:
             return False
         return len(self._group.machine.kv_range(ns=RUNS, limit=4 * SLICE_RUNS)) == 4 * SLICE_RUNS
 
-    def page(self, cursor: str) -> Slices[Run[Any]]:
+    def page(self, cursor: str, limit: int) -> Slices[Run[Any]]:
         """Read the page after `cursor`, yielding after each slice of the work."""
         group, query = self._group, self._query
         wanted, after, newest = query.filter(group.time), query.start(cursor), query.order != "id"
@@ -146,7 +145,7 @@ class Listing:
         is_indexed = newest or (is_filtered and group.own_loop.is_free())
         if newest:
             group.own_loop.check()
-        found, budget, last = list[Run[Any]](), PageBudget(self._limit), ""
+        found, budget, last = list[Run[Any]](), PageBudget(limit), ""
         revision = group.machine.revision
         while True:
             if is_indexed:
@@ -170,7 +169,7 @@ class Listing:
                 if fits:
                     found.append(Run(group, id_))
                     last = entry
-                if not fits or len(found) == self._limit:
+                if not fits or len(found) == limit:
                     return Page(found, query.cursor(last), revision + 1)
             if len(entries) < SLICE_RUNS:
                 return Page(found, None, revision + 1)

@@ -17,7 +17,7 @@ from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
-from quorate.core.pagination import DEFAULT_LIMIT, LocalPages, Page, Pages, paged
+from quorate.core.pagination import LocalPages, Page, Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
@@ -34,7 +34,7 @@ from quorate.hosts.agents.runs.schedules import (
     Schedules,
     check_schedule_name,
 )
-from quorate.hosts.agents.runs.sliced_pages import DeferredPages, read_at_once
+from quorate.hosts.agents.runs.sliced_pages import local_pages, read_at_once
 from quorate.hosts.agents.runs.steps import check_seconds
 from quorate.hosts.model.envelope import encode_call
 from quorate.hosts.model.message import MIN_VERSION
@@ -92,7 +92,7 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bo
 
 
 def _check_limit(limit: object) -> None:
-    if type(limit) is not int or not 0 < limit <= PAGE_ROWS_MAX:
+    if limit is not None and (type(limit) is not int or not 0 < limit <= PAGE_ROWS_MAX):
         raise UsageError(f"limit= must be an integer from 1 to {PAGE_ROWS_MAX}, not {limit!r:.60}")
 
 
@@ -328,17 +328,17 @@ class Runs(PublicApi):
         await self._group.once.again(attempt, **change)
 
     def schedules(
-        self, *, after: str = "", limit: int = DEFAULT_LIMIT, timeout: float | None = None
+        self, *, after: str = "", limit: int | None = None, timeout: float | None = None
     ) -> Pages[Schedule]:
         """List the schedules, sorted by name.
 
         Args:
             after: Only names that sort after this one.
-            limit: The page size, from 1 to 100,000.
+            limit: Return one page of at most this many rows, from 1 to 100,000.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
 
         Returns:
-            Pages of `Schedule`. Await the result for one page, or use `async for` for all pages.
+            The listing, as for `kv.range`. Await it, or use `async for`.
 
         Raises:
             UsageError: `limit` is out of range.
@@ -346,11 +346,11 @@ class Runs(PublicApi):
         """
         _check_limit(limit)
         return paged(
-            lambda at: self._read_schedules(at, limit, timeout),
+            lambda at, size: self._read_schedules(at, size, timeout),
             after,
             limit,
-            lambda one: one.name,
             "runs.schedules",
+            lambda one: one.name,
         )
 
     async def _read_schedules(
@@ -433,7 +433,7 @@ class Runs(PublicApi):
         until: float | None = None,
         order: Order = "id",
         after: str = "",
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
     ) -> LocalPages[Run[Any]]:
         """List runs, sorted by ID or newest first.
 
@@ -446,32 +446,32 @@ class Runs(PublicApi):
             until: Only runs that were started before this Unix timestamp.
             order: `"id"`, or `"newest"` for the latest start first.
             after: The `after` of the previous page. In the order of IDs, it can be any ID.
-            limit: The page size, from 1 to 100,000.
+            limit: Return one page of at most this many rows, from 1 to 100,000.
 
         Returns:
-            A page of `Run` from this host's local copy, as it is at the call. Await it for an
-            up-to-date page, or use `async for` to go through all pages.
+            A list of `Run` from this host's local copy, as it is at the call. Await it for an
+            up-to-date list, or use `async for` for any number of runs.
 
         Raises:
             UsageError: An argument is invalid.
-            LimitExceeded: The order is `"newest"`, and over 2,000,000 runs are stored.
+            LimitExceeded: There is no `limit` and the list exceeds 14 MiB, or the order is
+                `"newest"` and over 2,000,000 runs are stored.
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
         listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
-        is_deferred = self._group.own_loop.is_current and listing.may_be_long()
-        pages = DeferredPages[Run[Any]] if is_deferred else LocalPages[Run[Any]]
-        return pages(
-            lambda cursor: read_at_once(listing.page(cursor)),
+        return local_pages(
+            lambda cursor, size: read_at_once(listing.page(cursor, size)),
             self._catch_up,
-            after,
             listing.read,
-            limit=limit,
+            after,
+            limit,
             method="runs.list",
+            is_slow=self._group.own_loop.is_current and listing.may_be_long(),
         )
 
-    def _listing(self, query: Query, after: str, limit: int) -> Listing:
+    def _listing(self, query: Query, after: str, limit: int | None) -> Listing:
         _check_limit(limit)
-        return Listing(self._group, self._index, query.checked(after), limit)
+        return Listing(self._group, self._index, query.checked(after))
 
     async def _catch_up(self) -> None:
         await self._group.read_point("linearizable", None)
@@ -514,4 +514,4 @@ async def read_page(
     """Like `await runs.list(...)`, but never block the event loop with a local page."""
     listing = runs._listing(Query(**query), after, limit)  # pyright: ignore[reportPrivateUsage]
     await runs._catch_up()  # pyright: ignore[reportPrivateUsage]
-    return await listing.read(after)
+    return await listing.read(after, limit)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 from quorate.core.errors import QuorateError
-from quorate.core.pagination import LocalPages, Page
+from quorate.core.pagination import PAGE_ROWS, LocalPages, Page, Pages, ReadPage, WholeListing
 
 T = TypeVar("T")
 Slices = Generator[None, None, Page[T]]
@@ -34,30 +35,72 @@ async def read_in_slices(slices: Slices[T]) -> Page[T]:
         return end.value
 
 
+def local_pages(
+    read_local: Callable[[str, int], Page[T]],
+    catch_up: Callable[[], Awaitable[object]],
+    read: ReadPage[T],
+    after: str,
+    limit: int | None,
+    method: str,
+    *,
+    is_slow: bool = False,
+    is_snapshot: bool = False,
+) -> LocalPages[T]:
+    """Return a listing of this host's copy, which is brought up to date if it is awaited.
+
+    Rows that take long to read are read only if they are used. `is_slow` says that even the first
+    page does.
+    """
+
+    async def read_current(cursor: str, size: int) -> Page[T]:
+        if isinstance(pages, DeferredPages):
+            pages.is_awaited = True
+        if cursor == after:
+            await catch_up()
+        return await read(cursor, size)
+
+    def read_own() -> Page[T]:
+        if limit is not None:
+            return read_local(after, limit)
+        whole = WholeListing[T](method, after)
+        while whole.after is not None:
+            whole.add(read_local(whole.after, PAGE_ROWS))
+        return whole
+
+    current = partial(Pages[T], read_current, after, limit, method, is_snapshot=is_snapshot)
+    first = None if is_slow else read_local(after, limit or PAGE_ROWS)
+    if first is None or (limit is None and first.after is not None):
+        pages: LocalPages[T] = DeferredPages(read_own, current)
+    else:
+        pages = LocalPages(first, current)
+    return pages
+
+
 class DeferredPages(LocalPages[T]):
     """Reads its own rows only if they are used, or if it is not awaited straight away."""
 
-    def _read_own(self) -> None:
-        self._is_read = self._is_awaited = False
+    def __init__(self, read_own: Callable[[], Page[T]], current: Callable[[], Pages[T]]) -> None:
+        self._read_own, self._current = read_own, current
+        self._is_read = self.is_awaited = False
         # Compiled code bypasses the methods, and must not take this for an empty list.
         list[Any].append(self, "unread page: await it, or pass list(page)")
-        loop = asyncio.get_running_loop()
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:  # nothing can await it here
+            self.read_now()
+            return
         # `wait_for` and `gather` await it one iteration later. No later write is applied by then.
         loop.call_soon(loop.call_soon, self._read_unless_awaited)
 
     def _read_unless_awaited(self) -> None:
-        if not self._is_awaited:
+        if not self.is_awaited:
             with suppress(QuorateError):  # the first use raises it
                 self.read_now()
 
     def read_now(self) -> None:
         if not self._is_read:
-            super()._read_own()
+            super().__init__(self._read_own(), self._current)
             self._is_read = True
-
-    async def _page(self, after: str) -> Page[T]:
-        self._is_awaited = True
-        return await super()._page(after)
 
     def __getattr__(self, name: str) -> Any:
         if name in ("after", "cursor"):

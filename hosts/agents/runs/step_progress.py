@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorate.core import codec, typed
 from quorate.core.errors import UsageError
+from quorate.core.typed.defaults import own_copy
 from quorate.hosts.agents.runs.call_scopes import current_step
 from quorate.hosts.agents.runs.output import GATHER_S, StepOutput
 from quorate.hosts.agents.runs.rows import PROGRESS, STEPS, StepRow, step_key
@@ -60,7 +61,7 @@ def saved_progress(default: Any = None, *, type: Any = object) -> Any:
     """
     children, name, output = _attempt("quorate.saved_progress()")
     if (row := children.journal.steps.get(name)) is None:
-        return default
+        return own_copy(default)
     output.skip_to(row.attempts)
     return typed.read(codec.decode_marked(row.value), type, "the progress of a step")
 

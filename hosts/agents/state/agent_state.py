@@ -16,13 +16,14 @@ from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
-from quorate.consistency.store.writes import applied
 from quorate.core import codec, typed
 from quorate.core.background_calls import wait_for_earlier_turns
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
-from quorate.core.pagination import DEFAULT_LIMIT, Pages, paged
+from quorate.core.group.read_modify_write import applied
+from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.typed import D, TypeForm, V
+from quorate.core.typed.defaults import own_copy
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
@@ -206,7 +207,7 @@ class AgentState(PublicApi, TypedKeys):
         level = "linearizable" if strong_only else read_level({}, requested.level, key, crdt=False)
         view = await self._reads.view(full, level, buffer, None, until)
         what = self._keys.what(full)
-        data = codec.encode_value(applied(fn, decoded(view, default, what), view.value, what))
+        data = codec.encode_value(applied(fn, decoded(view, default, what), None, what))
         if strong_only:
             self._reads.report_hidden(full, buffer, view.value, data)
         return buffer.put_any_size(full, data, requested)
@@ -331,7 +332,7 @@ class AgentState(PublicApi, TypedKeys):
             typed.check_type(type)
             stored = await self.get(key, default=typed.MISSING, **options)
             if stored is typed.MISSING:
-                return default
+                return own_copy(default)
             return typed.read(stored, type, self._keys.what(self._keys.full(key)))
         full = self._keys.full(key)
         view = await self._view(full, key, options, crdt=False)
@@ -400,7 +401,7 @@ class AgentState(PublicApi, TypedKeys):
         prefix: str = "",
         *,
         after: str = "",
-        limit: int = DEFAULT_LIMIT,
+        limit: int | None = None,
         timeout: float | None = None,
     ) -> Pages[str]:
         """List the agent's keys in order, including the current turn's own changes.
@@ -408,11 +409,11 @@ class AgentState(PublicApi, TypedKeys):
         Args:
             prefix: Only keys with this prefix.
             after: Only keys that sort after this one.
-            limit: The page size.
+            limit: Return one page of at most this many keys, from 1 to 10,000.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
 
         Returns:
-            Pages of keys. Await the result for one page, or use `async for` for all pages.
+            The listing, as for `kv.range`. Await it, or use `async for`.
 
         Raises:
             UsageError: An argument is invalid.
@@ -421,7 +422,7 @@ class AgentState(PublicApi, TypedKeys):
         keys = partial(self._listing.keys, is_strong=self._level() == "strong")
         until = self._plane.until
         return paged(
-            lambda at: keys(prefix, at, limit, self._mine(), until(timeout)),
+            lambda at, size: keys(prefix, at, size, self._mine(), until(timeout)),
             after,
             limit,
             method="state.keys",

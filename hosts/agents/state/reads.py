@@ -21,6 +21,7 @@ from quorate.core import codec
 from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
+from quorate.core.typed.defaults import own_copy
 from quorate.core.usage_warnings import check_untyped_read
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.markers import NO_TURN
@@ -291,7 +292,7 @@ def with_large_value(machine: Machine, view: View) -> View:
 def decoded(view: View, default: Any, what: str) -> Any:
     """Decode the value of a view. Raises `Unreadable` or `UsageError`, which name the key."""
     if view.value is None:
-        return default
+        return own_copy(default)
     value = codec.read_value(view.value, what)
     if default is not None:
         check_untyped_read(value, default, what)

@@ -1,7 +1,6 @@
-"""Results and comparisons that do not mean what they seem to cause a warning or an error."""
+"""A read that would not return the type of its default is refused."""
 
 from collections import Counter
-from decimal import Decimal
 from enum import Enum, Flag, StrEnum
 
 import pytest
@@ -29,32 +28,7 @@ class Holder(quorate.Agent):
         await self.state.get("status", default=Status.NEW, type=Status if is_typed else None)
 
 
-def taken(kv, key):
-    return kv.txn(quorate.If(~quorate.exists(key)), quorate.Then(quorate.put(key, 1)))
-
-
-async def is_true(call):
-    assert await call
-
-
-async def compared(operand):
-    return quorate.value("key") > operand
-
-
-MISTAKES = {
-    "succeeded": lambda host: is_true(taken(host.kv, "key")),
-    "deleted": lambda host: is_true(host.kv.delete("missing")),
-    "> 9.5 compares encoded bytes": lambda host: compared(9.5),
-    "> -1 compares": lambda host: compared(-1),
-    "Decimal": lambda host: compared(Decimal(5)),
-}
-
-
 async def correct_program(host):
-    await is_true(taken(host.kv, "free"))
-    await is_true(host.kv.delete("free"))
-    assert not (await taken(host.kv, "key")).succeeded
-    await compared(10)
     await host.kv.get("missing", default=Status.NEW)
     await host.kv.get("key", default=Status.NEW, type=Status)
     await host.kv.get("key", default=Name.NEW)
@@ -72,13 +46,6 @@ def twice(program):
                 await program(cluster.hosts["a"])
 
     run(main())
-
-
-@pytest.mark.parametrize("words", MISTAKES)
-def test_a_mistake_is_reported_once(words, usage_log):
-    twice(MISTAKES[words])
-    (text,) = usage_log()
-    assert words in text
 
 
 Access = Flag("Access", "READ WRITE")

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 import quorate
 from quorate.core.machine import commands
-from quorate.core.pagination import LocalPages
 from quorate.hosts.agents.runs import index, listing, rows, sorted_entries
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.runs import read_page
+from quorate.hosts.agents.runs.sliced_pages import DeferredPages
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.agents.runs.stored import commit, counted_reads, writes_of
 from tests.hosts.deploy_check.clusters import running
@@ -306,7 +306,7 @@ async def test_an_awaited_page_is_read_only_in_slices(small, monkeypatch, wrap):
         before = host.runs.list("*x", limit=1)
         await commit(host, [writes_of("x", "done", 1)])
         assert not before
-        monkeypatch.setattr(LocalPages, "_read_own", lambda page: at_once.append(page))
+        monkeypatch.setattr(DeferredPages, "read_now", lambda page: at_once.append(page))
         assert len(await wrap(host.runs.list(status="done", limit=1))) == 1
         assert [run.id async for run in host.runs.list("*19", limit=1)] == ["r19"]
         assert not at_once
