@@ -26,6 +26,7 @@ from quorate.core.errors import (
     StorageFull,
     Unavailable,
 )
+from quorate.core.fence import current_fence, write_in_flight
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
 from quorate.core.tuples import maker
@@ -94,8 +95,11 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
     """Await a call. In background work, repeat it while it is refused for overload or space.
 
     The option `timeout` limits all attempts together. Without it, each has the default timeout, so
-    any other failure still ends the call.
+    any other failure still ends the call. The release of the caller's locks waits for the call.
     """
+    if (fence := current_fence.get()) is not None and not fence.is_begun:
+        with write_in_flight():
+            return await resend(call, *args, **options)
     if (work := call_context.get()) is None:
         return await call(*args, **options)
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
@@ -133,7 +137,7 @@ def resends_refusals(method: F) -> F:
 
     @wraps(method)
     async def call(*args: Any, **options: Any) -> Any:
-        if call_context.get() is None:
+        if call_context.get() is None and current_fence.get() is None:
             return await method(*args, **options)
         return await resend(method, *args, **options)
 

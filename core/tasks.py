@@ -6,8 +6,10 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Collection, Coroutine, Iterable
 from contextlib import suppress
-from contextvars import Context
+from contextvars import Context, copy_context
 from typing import Any, Final, TypeVar
+
+from quorate.core.fence import current_fence
 
 T = TypeVar("T")
 
@@ -23,7 +25,12 @@ def start_task(
 
     The application may have installed an eager task factory. A task could then run, and even
     unregister itself, before its owner has registered it.
+
+    Unless it is given a `context`, the task is not fenced by the locks of its creator.
     """
+    if context is None and current_fence.get() is not None:
+        context = copy_context()
+        context.run(current_fence.set, None)
     if loop.get_task_factory() is None:
         return loop.create_task(work, name=name, context=context)
     has_returned = False

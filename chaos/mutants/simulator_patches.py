@@ -147,9 +147,10 @@ def encode_newer(
     ack_low: int,
     batch: Sequence[tuple[Any, ...]],
     version: int = INITIAL_VERSION,
+    fences: Sequence[bytes | int] = (),
 ) -> bytes:
     """S15: now and then a batch is of a newer command version."""
-    data = encode_batch(session, ack_low, batch, version)
+    data = encode_batch(session, ack_low, batch, version, fences)
     if zlib.crc32(data) % 10:
         return data
     row = codec.loads(data)

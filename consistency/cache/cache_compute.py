@@ -115,11 +115,11 @@ class CacheComputations:
 
         scope.enter()
         lease.when_lost(on_lost)
-        raised: type[BaseException] | None = None
+        raised: BaseException | None = None
         try:
             return await _call(fn)
         except BaseException as error:
-            raised = type(error)
+            raised = error
             raise
         finally:
             lease.no_longer(on_lost)

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any
+from typing import Any, TypeVar
 
 from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine.commands import Command
+from quorate.core.machine.results import Result
 from quorate.core.tasks import cancel_and_wait
 
+T = TypeVar("T")
 TRY_S = 2.0
 PAUSE_S = 0.5
 SIZE_BYTES = 64
@@ -28,20 +30,19 @@ class BackgroundReleases:
         self._group = group
         self._tasks = TaskSet(group.own_loop, "undo")
 
-    def soon(self, command: Command) -> asyncio.Task[bool]:
-        """Propose the command in a task that retries, and says whether the group applied it."""
+    def soon(self, command: Command) -> asyncio.Task[Result | None]:
+        """Propose the command in a task that retries, and returns the result if there is one."""
         return self._tasks.spawn(self._until_answered(command))
 
-    def run(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def run(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Like `soon`, for cleanup that needs more than one command."""
         return self._tasks.spawn(work)
 
-    async def _until_answered(self, command: Command) -> bool:
+    async def _until_answered(self, command: Command) -> Result | None:
         with self._group.error_log.retries("the release of a lock or lease") as failed:
             while not self._group.stopped:
                 try:
-                    await self._group.propose(command, SIZE_BYTES, TRY_S)
-                    return True
+                    return (await self._group.propose(command, SIZE_BYTES, TRY_S))[2]
                 except RemovedFromCluster:
                     break
                 except Unavailable as error:
@@ -49,7 +50,7 @@ class BackgroundReleases:
                     await asyncio.sleep(PAUSE_S)
                 except QuorateError:
                     break
-        return False
+        return None
 
     async def stop(self) -> None:
         """Give the pending cleanups the time of one attempt, then cancel them."""

@@ -11,6 +11,7 @@ from copy import copy
 from typing import Generic, NamedTuple, TypeVar
 
 from quorate.core.errors import QuorateError
+from quorate.core.fence import Fence, current_fence, write_in_flight
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.task_set import TaskSet
 
@@ -29,9 +30,10 @@ class BatchLimits(NamedTuple):
 
 
 class _Batch(Generic[T, R]):
-    def __init__(self, limit_s: float, options: object) -> None:
+    def __init__(self, limit_s: float, options: object, fence: Fence | None) -> None:
         self.first_limit_s = self.limit_s = limit_s
         self.options = options
+        self.fence = fence
         self.size_bytes = 0
         self.calls: dict[asyncio.Future[R], T] = {}
         self.task: asyncio.Task[None] | None = None
@@ -64,11 +66,17 @@ class Batcher(Generic[K, T, R]):
     async def add(
         self, key: K, item: T, size_bytes: int, limit_s: float, options: object = None
     ) -> R:
-        """Write an item together with others that have equal `options`, and return its result.
+        """Write an item together with others that have equal `options` and the same fence.
 
+        Returns the item's result.
         The item must be valid, because an error fails its whole batch. `limit_s` is a timeout or
         a deadline, whichever `write` expects.
         """
+        fence = current_fence.get()
+        if fence is not None and not fence.is_begun:
+            with write_in_flight():
+                return await self.add(key, item, size_bytes, limit_s, options)
+        options = options if fence is None else (options, fence.claims)
         future, limits = self._loop.create_future(), self._limits
         batch = self._open.get(key)
         if (
@@ -78,7 +86,7 @@ class Batcher(Generic[K, T, R]):
             or batch.options != options
             or abs(limit_s - batch.first_limit_s) > limits.spread_max_s
         ):
-            batch = self._open[key] = _Batch(limit_s, options)
+            batch = self._open[key] = _Batch(limit_s, options, fence)
             self._tasks.spawn(self._run(key, batch))
         elif limit_s > batch.limit_s:
             batch.limit_s = limit_s
@@ -96,6 +104,7 @@ class Batcher(Generic[K, T, R]):
         if self._open.get(key) is batch:
             del self._open[key]
         batch.task = asyncio.current_task()
+        current_fence.set(batch.fence)
         futures = [future for future in batch.calls if not future.done()]
         if not futures:
             return

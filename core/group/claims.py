@@ -4,7 +4,7 @@ A claim is a (lease, owner) pair. The owner is random for each claim, so two cla
 confused. A caller that finishes, times out or is cancelled releases its claim or leaves the queue.
 The release is retried in the background until the group answers, so a new attempt is never blocked
 by an earlier one from the same host whose answer was lost. The block that runs under a claim is
-cancelled when the lease is lost.
+cancelled when the lease is lost, and its writes are fenced (`core/fence.py`).
 """
 
 from __future__ import annotations
@@ -13,21 +13,29 @@ import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from types import TracebackType
+from typing import Any, cast
 
 from quorate.core.errors import Held, LeaseExpired, LockLost, QuorateError, Timeout
+from quorate.core.fence import LOST, Grant, add_grant, remove_grant
 from quorate.core.group.cancel_scope import CancelScope
 from quorate.core.group.holders import Holder, holding, in_words
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
+from quorate.core.group.txn import IsHeld
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results
 from quorate.core.machine.commands import Command
+from quorate.core.machine.fences import encode_claim
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker, backoff_s
-from quorate.core.tasks import shield
-from quorate.core.usage_warnings import warn_once
+from quorate.core.tasks import resolve, shield
 
+Release = asyncio.Task[results.Result | None]
+"""Ends with the result of a release, or with None if the group has not applied it."""
+WAIT_S = 60.0
+"""The default wait for a lock, which outlasts the lease of a crashed holder."""
 RELEASE_WAIT_S = 2.0
 """How long the end of a block waits for the release, which then continues in the background."""
 HOLDER_BYTES_MAX = 128
@@ -73,7 +81,7 @@ class Claims:
         """Claims taken with `acquire`, which no block will release."""
         self.by_lease: dict[int, set[Claim]] = {}
         """The claims that are held or awaited."""
-        self._leaving: dict[asyncio.Task[bool], tuple[str, str]] = {}
+        self._leaving: dict[Release, tuple[str, str]] = {}
 
     def are_all_held(self, lease: int) -> bool:
         """Return whether a lease has claims, and none of them waits for its grant."""
@@ -85,7 +93,7 @@ class Claims:
         if not claims:
             self.by_lease.pop(lease, None)
 
-    def leave(self, kind: str, name: str, task: asyncio.Task[bool] | None) -> None:
+    def leave(self, kind: str, name: str, task: Release | None) -> None:
         """Track the release of a possibly granted claim. `task` ends once it is gone."""
         if task is not None:
             self._leaving[task] = (kind, name)
@@ -141,16 +149,31 @@ class Claim:
         self._ttl = claims.ttl_s if ttl is None else ttl
         self._timeout = timeout
         self._value = value
-        self._wait = wait
+        self._wait = wait and timeout != 0
+        self._is_immediate = wait and timeout == 0
         self._owner = b""
         self._lease: Lease | None = None
         self._scope = CancelScope()
         self._token = 0
+        self._grant: Grant | None = None
+        """The latest grant."""
+        self._drained: asyncio.Future[None] | None = None
+        """Resolves when the writes have ended for which the latest release waits."""
+        self._blocks: list[tuple[Grant, CancelScope]] = []
+        """The open blocks. There are several only if one has released the claim early."""
 
     @property
     def lost(self) -> bool:
         """True unless the lock or leadership is currently held."""
         return self._lease is None or self._token == 0 or bool(self._lease.lost)
+
+    @property
+    def held(self) -> IsHeld:
+        """A condition for a transaction, as in `If(lock.held)`, which the cluster evaluates."""
+        return IsHeld(self.name, self._fence)
+
+    def _fence(self) -> bytes:
+        return LOST if self._grant is None or self.lost else self._grant.claim
 
     async def wait_lost(self) -> str:
         """Wait until the lock or leadership is lost or released. This call does not raise.
@@ -177,7 +200,10 @@ class Claim:
 
     async def _enter(self) -> None:
         await self._hold()
+        assert self._grant is not None
         self._scope.enter()
+        self._blocks.append((self._grant, self._scope))
+        add_grant(self._grant)
 
     async def _hold(self) -> None:
         if self._lease is not None or self._taking:
@@ -196,21 +222,27 @@ class Claim:
             self._taking = False
         assert self._lease is not None
         self._scope = CancelScope()
+        claim = encode_claim(self.kind, self.name, self._lease.id, self._owner)
+        what, now = f"{self.kind} {self.name!r}", self._group.clock.monotonic
+        self._grant = Grant(claim, what, self._group, self._lease, now)
         self._ended = self._group.own_loop.create_future()
         self._claims.held += 1
         self._lease.when_lost(self._on_lost)
 
     async def _take_or_withdraw(self, outcome: OutcomeTracker) -> None:
         try:
-            async with asyncio.timeout(self._timeout):
+            async with asyncio.timeout(self._timeout or None):
                 await self._take(outcome)
         except BaseException as error:
-            self._claims.leave(self.kind, self.name, release := self._give_up())
+            release = self._give_up()
+            self._claims.leave(self.kind, self.name, release)
             if release is not None and outcome.may_be_applied and isinstance(error, Exception):
                 # The group can grant the claim until it has applied the release.
                 await asyncio.wait([release], timeout=WITHDRAW_WAIT_S)
                 has_ended = release.done() and not release.cancelled()
                 outcome.may_be_applied = not (has_ended and release.result())
+            if self._is_immediate and isinstance(error, Held):
+                raise Timeout(f"{error}, and the timeout is 0") from None
             if isinstance(error, QuorateError) or not isinstance(error, TimeoutError):
                 raise
             others = await self._others()
@@ -285,27 +317,29 @@ class Claim:
             )
         return token
 
-    async def _leave(self, raised: type[BaseException] | None) -> None:
+    async def _leave(self, raised: BaseException | None) -> None:
         """Release the claim at the end of the block, and raise `LockLost` if it was lost."""
-        if self._lease is not None:
-            self._lease.no_longer(self._on_lost)
-        why = self._lease and self._lease.lost
+        grant, scope = self._blocks.pop(0)
+        remove_grant(grant)
+        grant.check_lease()
         try:
-            error = await self._scope.leave(raised)
+            # It raises `CancelledError` after a cancellation from outside.
+            lost = await scope.leave(raised, grant.error if grant.state == "lost" else None)
         finally:
-            release = self._give_up()
-        if error is not None:
-            raise error
-        if why and raised is None:  # after a pause, the block can end before the lease's timer runs
-            warn_once(
-                f"late block of a {self.kind}",
-                f"{self.kind} {self.name!r} was lost before its block ended ({why}), so another "
-                "holder may have had it. Raise `ttl`, avoid blocking calls, or use its token.",
-            )
-        await self._wait_released(release)
+            release = self._give_up() if grant is self._grant else None
+        if lost is None and grant.state != "lost":
+            await self._wait_released(release, may_be_long=isinstance(raised, Exception | None))
+            lost = grant.error() if grant.state == "lost" and raised is None else None
+        if lost is not None:
+            raise lost
+        # The tasks of a `TaskGroup` may learn of the loss before their block does.
+        if grant.state == "lost" and _is_group_of_losses(raised):
+            raise grant.error() from raised
 
     def _on_lost(self, why: str) -> None:
-        self._scope.trip(lambda: LockLost(f"{self.kind} {self.name!r} is lost: {why}"))
+        assert self._grant is not None
+        self._grant.lose(why)
+        self._scope.trip(self._grant.error)
         if self._lease is not None:  # the holder may never call `release`
             self._claims.forget(self, self._lease.id)
         self._end(why)
@@ -318,22 +352,39 @@ class Claim:
 
     # --- releasing --------------------------------------------------------------------------------
 
-    async def _wait_released(self, release: asyncio.Task[bool] | None) -> None:
-        """Wait up to `RELEASE_WAIT_S`, after which the release continues in the background."""
+    async def _wait_released(self, release: Release | None, *, may_be_long: bool = True) -> None:
+        """Wait for the writes in flight if that `may_be_long`, and then `RELEASE_WAIT_S` at most.
+
+        The release continues in the background.
+        """
         if release is not None:
+            if may_be_long and self._drained is not None:
+                await asyncio.wait((self._drained, release), return_when=asyncio.FIRST_COMPLETED)
             await asyncio.wait((release,), timeout=RELEASE_WAIT_S)
 
-    def _give_up(self) -> asyncio.Task[bool] | None:
+    def _give_up(self) -> Release | None:
         """Start the release in its own task, because the caller may have been cancelled."""
-        lease, self._lease, self._token = self._lease, None, 0
+        lease, grant = self._lease, self._grant if self._token else None
+        self._lease, self._token, self._drained = None, 0, None
         if lease is None:
             return None
         lease.no_longer(self._on_lost)
         self._claims.forget(self, lease.id)
         self._end(lease.lost or "it was released")
-        if self._ttl is not None:
-            return self._claims.leases.drop(lease)
-        return self._claims.leases.undoing.soon(self._release_command(lease.id))
+        leases = self._claims.leases
+        release = partial(leases.drop, lease)
+        if self._ttl is None:
+            release = partial(leases.undoing.soon, self._release_command(lease.id))
+        if grant is None:
+            return release()
+        grant.check_lease()
+        if grant.state == "lost":
+            return release()
+        grant.state = "draining"
+        if not grant.writes:
+            return _end_grant(grant, release)
+        self._drained = self._group.own_loop.create_future()
+        return leases.undoing.run(_drain(grant, lease, self._drained, release))
 
     # --- commands for locks and elections ---------------------------------------------------------
 
@@ -357,4 +408,41 @@ class Claim:
         value: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._leave(kind)
+        await self._leave(value)
+
+
+def _is_group_of_losses(error: object) -> bool:
+    return isinstance(error, ExceptionGroup) and not cast(Any, error).split(LockLost)[1]
+
+
+async def _drain(
+    grant: Grant, lease: Lease, drained: asyncio.Future[None], release: Callable[[], Release]
+) -> results.Result | None:
+    """Release a claim once its writes have ended, or it is lost."""
+    loop, changed = drained.get_loop(), asyncio.Event()
+    grant.on_drained = partial(loop.call_soon_threadsafe, changed.set)
+    lease.when_lost(grant.lose)
+    try:
+        while grant.writes and grant.state != "lost":
+            await changed.wait()
+            changed.clear()
+    finally:
+        grant.on_drained = None
+        lease.no_longer(grant.lose)
+        resolve(drained)
+    return await _end_grant(grant, release)
+
+
+def _end_grant(grant: Grant, release: Callable[[], Release]) -> Release:
+    """End a fence and start the release, whose result may show that the claim had been revoked."""
+
+    def check(task: Release) -> None:
+        answer = None if task.cancelled() else task.result()
+        if answer and not results.is_failed(answer) and answer[2:]:
+            grant.lose("its lease was revoked")
+
+    if grant.state != "lost":
+        grant.state = "released"
+    task = release()
+    task.add_done_callback(check)
+    return task

@@ -215,12 +215,20 @@ class CommandVersions:
         """Mark batches with this version even before the switch, so that its tick marks folders."""
         self._batch_version = max(self._batch_version, version)
 
-    def encode_batch(self, session: int, ack_low: int, batch: Sequence[commands.Command]) -> bytes:
+    def encode_batch(
+        self,
+        session: int,
+        ack_low: int,
+        batch: Sequence[commands.Command],
+        fences: Sequence[bytes | int],
+    ) -> bytes:
         """Encode a batch that this host proposes."""
         version = self._group.machine.command_version
         if version < COMMAND_VERSION:
             batch = [(command[0], *downgrade(command[1:])) for command in batch]
-        return commands.encode_batch(session, ack_low, batch, max(self._batch_version, version))
+            fences = ()
+        version = max(self._batch_version, version)
+        return commands.encode_batch(session, ack_low, batch, version, fences)
 
 
 def why_too_old(peer: str, about: PeerMetadata) -> str:

@@ -81,7 +81,7 @@ class RemoteResults:
         batch = decode_batch(args[0])
         if batch is None:
             raise UsageError("a malformed batch of commands")
-        session, _, commands = batch
+        session, _, commands, _ = batch
         awaited = _AwaitedBatch(session, {command[0] for command in commands}, reply, self.waiting)
         self.waiting[awaited] = None
         self.deadlines.add(self.clock.monotonic() + APPLY_TIMEOUT_S, awaited)

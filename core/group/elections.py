@@ -51,7 +51,8 @@ def leader_of(name: str, record: ElectionRecord | None, kind: Any = None) -> Lea
 class Leadership(Claim):
     """A campaign in an election. `async with` waits to be elected, and resigns after the block.
 
-    If the leadership is lost, the block is cancelled and raises `LockLost`.
+    If the leadership is lost, the block is cancelled and raises `LockLost`, and the cluster refuses
+    its writes.
     """
 
     kind = "election"
@@ -90,10 +91,10 @@ class Leadership(Claim):
         await self._group.once.again(attempt, **change)
 
     async def resign(self) -> None:
-        """Give up the leadership now. The rest of the block runs without it.
+        """Give up the leadership, once the fenced writes in flight have ended.
 
-        This call does not raise. If the cluster does not answer within 2 seconds, the release
-        continues in the background.
+        The rest of the block runs without it, and is not fenced. This call does not raise. If the
+        cluster does not answer within 2 seconds, the release continues in the background.
         """
         await self._wait_released(self._give_up())
 

@@ -28,6 +28,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.fence import current_fence
 from quorate.core.group import wait_queue
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions
@@ -35,6 +36,7 @@ from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.disk_full_results import RemoteResults
 from quorate.core.group.failure_rules import Failure
+from quorate.core.group.fenced_commands import is_fenced, is_repeatable
 from quorate.core.group.history_reader import SharedHistory
 from quorate.core.group.idempotency import HostIdempotentProposer
 from quorate.core.group.large_values import LargeValueTransfer
@@ -51,7 +53,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
-from quorate.core.version import COMMAND_VERSION_MIN
+from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN
 
 UPKEEP_TIMEOUT_S = 5.0
 
@@ -87,6 +89,8 @@ class Group:
     is_removed: Callable[[], bool] = lambda: False
     storage_full: Callable[[], bool] = lambda: False
     voters: Callable[[], Sequence[str]] = lambda: ()
+    group_id: Callable[[], str] = lambda: ""
+    """Tells this cluster from others in the process. It is empty until the group has formed."""
 
     def __post_init__(self) -> None:
         self.leader: str | None = None
@@ -185,7 +189,8 @@ class Group:
     async def propose(self, command: Command, size_bytes: int, timeout: float | None) -> Applied:
         """Propose a command, and return (index, term, result) once it is applied.
 
-        Raises the errors listed in `failure_rules.py`, or `UsageError` for an invalid command.
+        Raises the errors listed in `failure_rules.py`, `UsageError` for an invalid command, or
+        `LockLost` for a program's write whose fence is not held.
         """
         if call_context.get():
             return await resend(self.propose, command, size_bytes, timeout=timeout)
@@ -193,17 +198,37 @@ class Group:
             raise self.broken
         commands.validate(command)
         seconds = self.timeout_s if timeout is None else self.seconds(timeout)
+        if (fence := current_fence.get()) is not None:
+            fence = fence.begin(self) if is_fenced(command) else None
+        pending = None
         try:
-            pending = self.submitter.submit_nowait(command, size_bytes, seconds)
-        except Overloaded as refusal:
-            return await fail_soon(self.own_loop.create_future(), refusal)
-        try:
-            return await pending.waiter  # pyright: ignore[reportGeneralTypeIssues, reportUnknownVariableType]
+            try:
+                if fence is None:
+                    pending = self.submitter.submit_nowait(command, size_bytes, seconds)
+                elif fence.lost is None or self._may_be_repeat(command):
+                    pending = self.submitter.submit_nowait(
+                        command, size_bytes, seconds, fence.claims
+                    )
+                else:
+                    return await fail_soon(self.own_loop.create_future(), fence.error())
+            except Overloaded as refusal:
+                return await fail_soon(self.own_loop.create_future(), refusal)
+            applied: Applied = await pending.waiter  # type: ignore[misc]
+            if fence is not None and applied[2] == results.LOCK_LOST:
+                raise fence.error()
+            return applied
         except asyncio.CancelledError:
-            self.submitter.abandon(pending)
+            if pending is not None:
+                self.submitter.abandon(pending)
             raise
         finally:
             del pending  # it holds the error, whose traceback holds this frame
+            if fence is not None:
+                fence.end()
+
+    def _may_be_repeat(self, command: Command) -> bool:
+        """Return whether to ask the group for the first result of a write whose lock is lost."""
+        return self.machine.command_version >= COMMAND_VERSION and is_repeatable(command)
 
     async def read_point(self, level: str, timeout: float | None) -> Machine:
         """Return the state machine once it can serve a read at this level.

@@ -14,6 +14,7 @@ from quorate.core import codec, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import UsageError, WrongType
+from quorate.core.fence import write_in_flight
 from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
 from quorate.core.group.id_sequences import Numbers
@@ -42,7 +43,7 @@ from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import check_key_count
 from quorate.core.pagination import Page, Pages, check_limit
-from quorate.core.retry import Retry, retry_of
+from quorate.core.retry import OutcomeTracker, Retry, retry_of
 from quorate.core.tuples import maker
 from quorate.core.typed import UNTYPED, D, TypeForm, V
 from quorate.core.typed.defaults import own_copy
@@ -158,14 +159,15 @@ class KV:
             options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
             return await resend(self.put, key, value, ttl=ttl, lease=lease, **options)
         else:
-            index, term, answer = await self._write(
-                key,
-                lambda held: commands.put(key, encoded, held, self._ns),
-                len(encoded),
-                ttl=ttl,
-                lease=lease,
-                change=WriteKeywords(timeout=timeout, request_id=request_id, retry=retry),
-            )
+            with write_in_flight():
+                index, term, answer = await self._write(
+                    key,
+                    lambda held: commands.put(key, encoded, held, self._ns),
+                    len(encoded),
+                    ttl=ttl,
+                    lease=lease,
+                    change=WriteKeywords(timeout=timeout, request_id=request_id, retry=retry),
+                )
         if answer[0] == results.FAILED:
             results.raise_for(answer, f"put {key!r}")
         return _new_receipt((term, index, answer[0], "strong"))
@@ -245,7 +247,8 @@ class KV:
         check_text(key)
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
         options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
-        index, term, answer = await self._proposer(key)(command, **options)
+        with write_in_flight():
+            index, term, answer = await self._proposer(key)(command, **options)
         results.raise_for(answer, f"delete {key!r}")
         return Deleted(term, index, answer[0], int(answer[1] > 0))
 
@@ -278,13 +281,15 @@ class KV:
         command = commands.delete_prefix(prefix, self._ns)
         options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
         deleted = step = 0
-        while True:
-            step += 1
-            index, term, answer = await self._proposer(f"{prefix}\0{step}")(command, **options)
-            results.raise_for(answer, f"delete {prefix!r}*")
-            deleted += answer[1]
-            if not answer[2]:
-                return Deleted(term, index, answer[0], deleted)
+        with write_in_flight(), OutcomeTracker() as outcome:
+            while True:
+                step += 1
+                index, term, answer = await self._proposer(f"{prefix}\0{step}")(command, **options)
+                results.raise_for(answer, f"delete {prefix!r}*")
+                deleted += answer[1]
+                if not answer[2]:
+                    return Deleted(term, index, answer[0], deleted)
+                outcome.may_be_applied = True
 
     @resends_refusals
     async def cas(

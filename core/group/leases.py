@@ -19,6 +19,7 @@ from quorate.core.errors import (
     QuorateError,
     UsageError,
 )
+from quorate.core.fence import fenced_by
 from quorate.core.group.background_release import BackgroundReleases
 from quorate.core.group.freeze_detector import FreezeDetector
 from quorate.core.group.idempotency import WriteKeywords
@@ -109,7 +110,8 @@ class Lease(PublicApi):
         listeners, self._listeners = self._listeners, {}
         for listener in listeners:
             try:
-                listener(self._hold.lost)
+                with fenced_by(None):
+                    listener(self._hold.lost)
             except Exception:  # the caller applies the Raft log, or renews the other leases
                 log.exception("a listener of lease %s failed", self.id)
 
@@ -308,16 +310,18 @@ class Leases(PublicApi):
         """
         self._group.own_loop.check()
         self._give_up(lease)
+        is_own = lease._leases is self  # pyright: ignore[reportPrivateUsage]
+        command = commands.lease_revoke(lease.id, by_holder=is_own)
 
         async def attempt(left_s: float) -> None:
-            _, _, answer = await self._group.propose(commands.lease_revoke(lease.id), 16, left_s)
+            _, _, answer = await self._group.propose(command, 16, left_s)
             if results.failure_code(answer) != "lease_expired":
                 results.raise_for(answer, f"lease {lease.id}")
 
         with OutcomeTracker(may_be_applied=True):  # the lease expires without renewals
             await self._group.once.again(attempt, **change)
 
-    def drop(self, lease: Lease) -> asyncio.Task[bool]:
+    def drop(self, lease: Lease) -> asyncio.Task[results.Result | None]:
         """Revoke a lease in the background, and return the task that does so."""
         self._give_up(lease)
         return self.undoing.soon(commands.lease_revoke(lease.id))

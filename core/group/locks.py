@@ -1,7 +1,7 @@
 """Distributed locks and semaphores with fencing tokens.
 
-A holder can stall and lose its lock, so a lock is safe only together with its token. The token
-never decreases, and the protected resource must reject a token lower than one it has seen.
+A holder can stall and lose its lock. The cluster then refuses the writes of its block. A resource
+outside the cluster must do the same, by rejecting a token lower than one it has seen.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.core.context_manager_errors import needs_async_with
-from quorate.core.errors import LockLost
+from quorate.core.errors import UsageError
 from quorate.core.group.claims import Claim
 from quorate.core.group.holders import Holder
 from quorate.core.group.kv import Level
@@ -35,7 +35,7 @@ class Lock(Claim):
 
     Get one from `host.lock` or `host.semaphore`. Take it with `async with`, or with `acquire` and
     `release`. Entering the block raises the same errors as `acquire`. If the lock is lost inside
-    the block, the block is cancelled and raises `LockLost`.
+    the block, the block is cancelled and raises `LockLost`, and the cluster refuses its writes.
 
     Example:
         ```python
@@ -63,7 +63,8 @@ class Lock(Claim):
     async def acquire(self) -> int:
         """Take the lock without a block.
 
-        Nothing is cancelled if the lock is lost later. Use `lost` or `wait_lost` to detect that.
+        Nothing is cancelled or fenced if the lock is lost later. Detect that with `lost` or
+        `wait_lost`, and guard writes with `If(lock.held)`.
 
         Returns:
             The fencing token.
@@ -82,20 +83,26 @@ class Lock(Claim):
         return self._token
 
     async def release(self) -> None:
-        """Release the lock, from any task. The call does nothing if the lock was not acquired.
+        """Release the lock, from any task, once the fenced writes in flight have ended.
 
         If the cluster does not answer within 2 seconds, the release continues in the background.
 
         Raises:
             LockLost: The lock was lost since `acquire`.
+            UsageError: This `Lock` object does not hold the lock.
         """
         self._group.own_loop.check()
-        if self._lease is None or not self._token:
-            return
-        why, released = self._lease.lost, self._give_up()
-        if why:
-            raise LockLost(f"lock {self.name!r} is lost: {why}")
-        await self._wait_released(released)
+        grant = self._grant
+        if grant is None or not self._token:
+            raise UsageError(
+                f"lock {self.name!r} is not held through this object: call release() once, on "
+                "the object whose acquire() took the lock"
+            )
+        release = self._give_up()
+        if grant.state != "lost":
+            await self._wait_released(release)
+        if grant.why_lost:
+            raise grant.error()
 
     async def holders(
         self, *, level: Level = "linearizable", timeout: float | None = None

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
+from itertools import groupby
+from operator import attrgetter
 from typing import Any, Protocol
 
 from quorate.core.errors import LimitExceeded, QuorateError
@@ -10,6 +12,7 @@ from quorate.core.group.failure_rules import Rule
 
 COMMAND_OVERHEAD_BYTES = 24
 """A command's size in a batch apart from its arguments: sequence, operation and list headers."""
+_FENCE = attrgetter("fence")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +60,8 @@ class Pending:
     """The `Submitter`, which is notified at the deadline."""
     called_at: float | None = None
     """When the call was made, or None for the command that opens a session."""
+    fence: bytes = b""
+    """The claims that must be held when the command is applied."""
     bucket: dict[Any, None] | None = None
     sequence: int = 0
     copies: int = 0
@@ -87,6 +92,14 @@ class Batch:
     def commands(self) -> list[tuple[Any, ...]]:
         """[(sequence, operation, *arguments), ...]"""
         return [(pending.sequence, *pending.command) for pending in self.members]
+
+    def fences(self) -> list[bytes | int]:
+        """[fence, number of consecutive commands that have it, ...], or [] if none has a fence."""
+        runs: list[bytes | int] = []
+        if any(map(_FENCE, self.members)):
+            for fence, run in groupby(self.members, _FENCE):
+                runs += fence, len([*run])
+        return runs
 
 
 @dataclass(slots=True)

@@ -38,8 +38,8 @@ class SubmitDriver(Protocol):
     def submit(self, batch: bytes, on_refused: Callable[[Any], None]) -> None: ...
 
 
-EncodeBatch = Callable[[int, int, Sequence[tuple[Any, ...]]], bytes]
-"""(session, ack_low, [(sequence, operation, *arguments)]) -> bytes"""
+EncodeBatch = Callable[[int, int, Sequence[tuple[Any, ...]], Sequence[bytes | int]], bytes]
+"""(session, ack_low, [(sequence, operation, *arguments)], fences) -> bytes"""
 
 
 @dataclass(eq=False, repr=False, kw_only=True)
@@ -92,15 +92,16 @@ class Submitter:
             self.abandon(pending)
             raise
 
-    def submit_nowait(self, command: tuple[Any, ...], size_bytes: int, timeout_s: float) -> Pending:
+    def submit_nowait(
+        self, command: tuple[Any, ...], size_bytes: int, timeout_s: float, fence: bytes = b""
+    ) -> Pending:
         """Queue `command`, or raise `Overloaded` or `Stopped`. Its waiter gets the result."""
         if self.damage:
             self.check(command)
         now = self.clock.monotonic()
         deadline = now + timeout_s
-        pending = Pending(
-            command, size_bytes + COMMAND_OVERHEAD_BYTES, self.make_future(), deadline, self, now
-        )
+        size_bytes += COMMAND_OVERHEAD_BYTES + len(fence)
+        pending = Pending(command, size_bytes, self.make_future(), deadline, self, now, fence)
         if evicted := self.proposer.add(pending):
             self._end(evicted)
         pending.bucket = self.deadlines.add(deadline, pending)
@@ -189,7 +190,7 @@ class Submitter:
     def _send(self, now: float) -> None:
         batches, late = self.proposer.take(now)
         for batch in batches:
-            data = self.encode(batch.session, batch.ack_low, batch.commands())
+            data = self.encode(batch.session, batch.ack_low, batch.commands(), batch.fences())
             self.driver.submit(data, partial(self.on_refused, batch))
         if late:
             self._end(late)

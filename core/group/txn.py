@@ -51,6 +51,27 @@ class Compare:
         return commands.compare(self.key, self.target, self.operator, self.operand, ns)
 
 
+@dataclass(frozen=True, slots=True)
+class IsHeld:
+    """The condition `lock.held` for `If`. `claim` returns the lock's present fence."""
+
+    name: str
+    claim: Callable[[], bytes]
+    operator: Operator = "="
+
+    def __bool__(self) -> bool:
+        raise UsageError(
+            "lock.held is a condition for If(...), which the cluster evaluates; in Python, test "
+            "`not lock.lost`"
+        )
+
+    def __invert__(self) -> IsHeld:
+        return IsHeld(self.name, self.claim, "!=" if self.operator == "=" else "=")
+
+    def to_command(self, ns: str) -> Command:
+        return commands.compare(self.name, "held", self.operator, self.claim(), ns)
+
+
 class Subject:
     """A property of a key or prefix. Compare it with `==`, `!=`, `<` or `>` to get a condition."""
 
@@ -346,7 +367,7 @@ class If(_Part):
     __slots__ = ()
 
     def _check(self, part: Any) -> None:
-        if not isinstance(part, Compare):
+        if not isinstance(part, Compare | IsHeld):
             raise UsageError(
                 f'If takes compares such as version("key") == 3 or exists("key"), not {part!r}'
             )

@@ -21,6 +21,7 @@ from quorate.core.machine.argument_checks import octets as _bytes
 from quorate.core.machine.argument_checks import text as _text
 from quorate.core.machine.jobs.job_commands import JOB_CHECKS, check_id, check_queue
 from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.lease_attachments import REVOKED
 
 Check = Callable[[Sequence[Any]], None]
 
@@ -150,6 +151,9 @@ def _compare(compare: Any) -> None:
 
 
 def _txn_compare(compare: Any) -> None:
+    if type(compare) in (list, tuple) and len(compare) == 5 and compare[2] == "held":
+        _bytes("claim", compare[4], _VALUE_BYTES_MAX)
+        compare = (*compare[:2], "exists", compare[3], True)
     if type(compare) not in (list, tuple) or len(compare) != 5 or compare[2] != "count":
         _compare(compare)
         return
@@ -209,13 +213,15 @@ def _lease_grant(command: Sequence[Any]) -> None:
 
 
 def _lease_revoke(command: Sequence[Any]) -> None:
-    _, _, lease = command
+    _, _, lease, *more = command
     _int("lease", lease, 1)
+    if more not in ([], [True]):
+        raise UsageError("a revocation takes only a lease, and whether its locks stay taken")
 
 
 def _lease_expire(command: Sequence[Any]) -> None:
     _, _, lease, generation, term = command
-    _int("lease", lease, 1)
+    _int("lease", lease, 1, REVOKED + _IDS_MAX)
     _int("generation", generation)
     _int("term", term)
 

@@ -1,7 +1,8 @@
 """Builds, validates, encodes and decodes commands and command batches.
 
 A command is a tuple `(op, *arguments)` of plain values. A batch is the CBOR list `[version,
-session, ack_low, [[sequence, op, *arguments], ...]]` from one client session.
+session, ack_low, [[sequence, op, *arguments], ...]]` from one client session. If a command has a
+fence (`fences.py`), a fifth field divides the commands into runs: `[fence, count, ...]`.
 
 A higher version or an unknown operation comes from a newer release, and raises
 `UnsupportedCommand`, which stops the host before it can diverge (hazard S15 of
@@ -45,7 +46,7 @@ Ttl = tuple[int, int]
 """In place of a put's lease: (milliseconds to live, the cluster time from which they count)."""
 
 Policy = Literal["fail", "use_existing", "replace"]
-Target = Literal["version", "value", "create", "mod", "lease", "exists", "count"]
+Target = Literal["version", "value", "create", "mod", "lease", "exists", "count", "held"]
 Operator = Literal["=", "!=", "<", ">"]
 
 
@@ -147,7 +148,7 @@ def compare(
     """Build one condition of a transaction.
 
     A missing key has version, create, mod and lease 0, and the value None. `count` counts the keys
-    that start with `key`.
+    that start with `key`. `held` ignores the key, and tests whether the fence `operand` is held.
     """
     return (ns, key, target, operator, operand)
 
@@ -167,9 +168,13 @@ def lease_grant(ttl_ms: int, lease: int = 0) -> Command:
     return (ops.LEASE_GRANT, ttl_ms, lease)
 
 
-def lease_revoke(lease: int) -> Command:
-    """End a lease and remove everything attached to it."""
-    return (ops.LEASE_REVOKE, lease)
+def lease_revoke(lease: int, *, by_holder: bool = True) -> Command:
+    """End a lease and remove everything attached to it.
+
+    Unless this is done `by_holder`, its locks stay taken until the holder releases them or the
+    lease would have expired.
+    """
+    return (ops.LEASE_REVOKE, lease) if by_holder else (ops.LEASE_REVOKE, lease, True)
 
 
 def lease_expire(lease: int, generation: int, term: int = 0) -> Command:
@@ -317,7 +322,11 @@ def validate(command: Command) -> None:
 
 
 def encode_batch(
-    session: int, ack_low: int, commands: Sequence[Command], version: int = INITIAL_VERSION
+    session: int,
+    ack_low: int,
+    commands: Sequence[Command],
+    version: int = INITIAL_VERSION,
+    fences: Sequence[bytes | int] = (),
 ) -> bytes:
     """Encode a batch of `(sequence, op, *arguments)` commands. Raises `LimitExceeded`.
 
@@ -327,11 +336,12 @@ def encode_batch(
         raise LimitExceeded(
             f"{len(commands)} commands in a batch, {limits.BATCH_COMMANDS_MAX} at most: split it"
         )
-    return codec.dumps([version, session, ack_low, commands])
+    batch = [version, session, ack_low, commands]
+    return codec.dumps([*batch, fences] if fences else batch)
 
 
-Batch = tuple[int, int, list[list[Any]]]
-"""(session, ack_low, commands); each command begins with two ints and has a known operation."""
+Batch = tuple[int, int, list[list[Any]], Sequence[Any]]
+"""(session, ack_low, commands, fences); each command has a sequence and a known operation."""
 
 _KNOWN = frozenset(CHECKS)
 _IDS_MAX = limits.IDS_MAX
@@ -344,7 +354,7 @@ def decode_batch(data: bytes) -> Batch | None:
     or an unknown operation.
     """
     try:
-        version, session, ack_low, commands = codec.loads(data)
+        version, session, ack_low, commands, *more = codec.loads(data)
     except (ValueError, TypeError):
         return _unreadable(data)
     if type(version) is not int or version < 1:
@@ -360,12 +370,23 @@ def decode_batch(data: bytes) -> Batch | None:
         or len(commands) > limits.BATCH_COMMANDS_MAX  # pyright: ignore[reportUnknownArgumentType]
     ):
         return None
-    return session, ack_low, _picked(commands)  # pyright: ignore[reportUnknownArgumentType]
+    picked = _picked(commands)  # pyright: ignore[reportUnknownArgumentType]
+    if not more:
+        return session, ack_low, picked, ()
+    is_valid = len(more) == 1 and type(more[0]) is list and _are_runs(more[0], len(picked))
+    return (session, ack_low, picked, more[0]) if is_valid else None
+
+
+def _are_runs(runs: Any, total: int) -> bool:
+    fences, counts = runs[::2], runs[1::2]
+    if {*map(type, fences)} != {bytes} or {*map(type, counts)} != {int}:
+        return False
+    return len(fences) == len(counts) and min(counts) > 0 and sum(counts) == total
 
 
 def version_of(batch: bytes) -> int:
     """Return the version of an encoded batch without decoding it, or 0 if it has another form."""
-    return batch[1] if batch[:1] == b"\x84" and b"\0" <= batch[1:2] < b"\x18" else 0
+    return batch[1] if batch[:1] in (b"\x84", b"\x85") and b"\0" <= batch[1:2] < b"\x18" else 0
 
 
 def _picked(commands: list[Any]) -> list[list[Any]]:

@@ -22,6 +22,11 @@ NAME: Final = 4
 AGENT_OWNER: Final = 5
 """An agent that the lease owns."""
 
+REVOKED: Final = 1 << 63
+"""Added to the ID of a lease that was revoked behind its holder's back. Nobody renews the lease
+with that ID, which keeps the holder's locks taken.
+"""
+
 _LEASE: Final = Struct(">QQQ")
 _ROW: Final = Struct(">QB")
 _PRESENT: Final = b"\x01"
@@ -96,11 +101,12 @@ class Attachments:
     def take_all(self, lease: int) -> list[tuple[int, bytes]]:
         """Removes the lease and its rows; returns (kind, key) of each, in order."""
         start = lease_key(lease)
-        rows = self._fx.scan(ATTACHED, start, lease_key(lease + 1))
+        rows = self._fx.scan(ATTACHED, start, start + b"\xff")
         for row, _ in rows:
             self._fx.delete(ATTACHED, row)
         self._fx.delete(LEASES, start)
         self._granted.pop(lease, None)
+        self._fx.held_fences.clear()
         return [(row[8], row[9:]) for row, _ in rows]
 
     def _count(self, lease: int, change: int) -> None:

@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from heapq import heapify, heappop, heappush, heapreplace
 
 from quorate.core.machine.commands import Command, lease_expire
+from quorate.core.machine.lease_attachments import REVOKED
 from quorate.core.machine.records import LeaseRecord
 from quorate.core.machine.write_batch import LeaseChange
 
@@ -87,7 +88,11 @@ class LeaseClock:
                 self.on_gone(lease)
 
     def on_granted(self, lease: int, ttl_ms: int, generation: int, now: float) -> None:
-        heappush(self._heap, self._start(lease, ttl_ms, generation, now))
+        entry = self._start(lease, ttl_ms, generation, now)
+        if revoked := self._running.get(lease - REVOKED):  # it lasts only as long as that one would
+            self._running[lease].deadline = revoked.deadline
+            entry = revoked.deadline, lease, generation
+        heappush(self._heap, entry)
 
     def on_gone(self, lease: int) -> None:
         running = self._running

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorate.core.machine.lease_attachments import Attachments
+from quorate.core.machine.lease_attachments import ELECTION, LOCK, REVOKED, Attachments
 from quorate.core.machine.records import LeaseRecord
 from quorate.core.machine.results import (
     LEASE_EXISTS,
@@ -42,26 +42,33 @@ class Leases:
         """[revision, lease, ttl_ms, generation]"""
         _, _, ttl_ms, lease = command
         fx = self._fx
-        if lease and self._attachments.lease(lease) is not None:
+        if lease and self._is_taken(lease):
             return LEASE_EXISTS
         revision = fx.next_revision()
         if not lease:
             lease = revision
-            while self._attachments.lease(lease) is not None:
+            while self._is_taken(lease):
                 lease += 1
-        self._attachments.put_lease(LeaseRecord(lease, ttl_ms, revision, 0))
-        self.count += 1
-        fx.lease_changes.append((lease, ttl_ms, revision))
+        self._start(lease, ttl_ms)
         fx.event("lease.granted", str(lease), b"", revision, lease)
         return [revision, lease, ttl_ms, revision]
 
+    def _is_taken(self, lease: int) -> bool:
+        return any(map(self._attachments.lease, (lease, REVOKED + lease)))
+
+    def _start(self, lease: int, ttl_ms: int) -> None:
+        self._attachments.put_lease(LeaseRecord(lease, ttl_ms, self._fx.revision, 0))
+        self.count += 1
+        self._fx.lease_changes.append((lease, ttl_ms, self._fx.revision))
+
     def revoke(self, command: list[Any]) -> Result:
-        """[revision, number of attached items removed]"""
-        _, _, lease = command
-        record = self._attachments.lease(lease)
-        if record is None:
-            return LEASE_EXPIRED
-        return self._end(record, "lease.revoked")
+        """[revision, number of attached items removed], and True if another had revoked it."""
+        _, _, lease, *by_another = command
+        if (record := self._attachments.lease(lease)) is not None:
+            return self._end(record, "lease.revoked", keeps_locks=bool(by_another))
+        if not by_another and (record := self._attachments.lease(REVOKED + lease)) is not None:
+            return [*self._end(record, ""), True]
+        return LEASE_EXPIRED
 
     def expire(self, command: list[Any]) -> Result:
         """[revision, number of attached items removed]"""
@@ -75,13 +82,16 @@ class Leases:
             return STALE_GENERATION
         return self._end(record, "lease.expired")
 
-    def _end(self, record: LeaseRecord, kind: str) -> Result:
+    def _end(self, record: LeaseRecord, kind: str, *, keeps_locks: bool = False) -> Result:
         fx = self._fx
         revision = fx.next_revision()
         attachments = self._attachments.take_all(record.id)
+        if keeps_locks and any(attached[0] in (LOCK, ELECTION) for attached in attachments):
+            self._start(REVOKED + record.id, record.ttl_ms)
         self.count -= 1
         fx.lease_changes.append((record.id, 0, record.generation))
-        fx.event(kind, str(record.id), None, record.generation, record.id)
+        if record.id < REVOKED:
+            fx.event(kind, str(record.id), None, record.generation, record.id)
         for attached_kind, key in attachments:
-            self._on_gone[attached_kind](record.id, key)
+            self._on_gone[attached_kind](record.id % REVOKED, key)
         return [revision, len(attachments)]

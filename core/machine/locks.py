@@ -8,14 +8,19 @@ lease.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, Final
 
 from quorate.core import codec
-from quorate.core.machine.lease_attachments import Attachments
-from quorate.core.machine.limits import LINES_KEPT, LINES_KEPT_WAITERS_MIN, QUEUE_WAITERS_MAX
+from quorate.core.machine.lease_attachments import REVOKED, Attachments
+from quorate.core.machine.limits import (
+    KEY_BYTES_MAX,
+    LINES_KEPT,
+    LINES_KEPT_WAITERS_MIN,
+    QUEUE_WAITERS_MAX,
+)
 from quorate.core.machine.records import Claimant
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_HOLDER, QUEUE_FULL, Result
 from quorate.core.machine.write_batch import WriteBatch
@@ -91,11 +96,12 @@ class LockQueue:
             del self._leases[lease]
         return self._waiting.pop((lease, owner))
 
-    def leave_all(self, lease: int) -> list[Claimant]:
-        """Remove all waiters with this lease, and return them in order."""
+    def leave_all(self, lease: int, but: Container[Who] = ()) -> list[Claimant]:
+        """Remove the waiters with this lease, and return them in order."""
         if lease not in self._leases:
             return []
-        return [self.leave(*who) for who in list(self._waiting) if who[0] == lease]
+        leaving = [who for who in self._waiting if who[0] == lease and who not in but]
+        return [self.leave(*who) for who in leaving]
 
     def advance(self, token: int) -> bool:
         """Make the first waiter the holder. Return False if there are no waiters."""
@@ -213,16 +219,18 @@ class LockTable:
         return [revision, 0, len(line)]
 
     def release(self, command: list[Any]) -> Result:
-        """[revision, 1 if it held the lock or 0 if it only left the queue]"""
+        """Return `[revision, 1 if it led the queue, else 0]`, and True if its lease was revoked."""
         _, _, name, lease, owner, token = command
         line = self.get(name)
         if line is None:
             return NOT_HOLDER
+        self._fx.held_fences.clear()
+        revoked = [True] if self._is_revoked(lease) else []
         if line.is_held_by(lease, owner) and token in (0, line.token):
             revision = self._fx.next_revision()
             still = self._pass_on(name, line) and line.stands_on(lease)
             self._detach(lease, name, still)
-            return [revision, 1]
+            return [revision, 1, *revoked]
         if token or not line.waits(lease, owner):
             return NOT_HOLDER
         revision = self._fx.next_revision()
@@ -230,13 +238,13 @@ class LockTable:
         self._put(name, line)
         self._detach(lease, name, line.stands_on(lease))
         self._fx.event(f"{self._kind}.left", name, None, line.token, lease, owner)
-        return [revision, 0]
+        return [revision, 0, *revoked]
 
     def proclaim(self, command: list[Any]) -> Result:
         """[revision, term]"""
         _, _, name, term, value = command
         line = self.get(name)
-        if line is None or line.token != term:
+        if line is None or line.token != term or self._is_revoked(line.holder.lease):
             return NOT_HOLDER
         revision = self._fx.next_revision()
         holder = line.holder = line.holder._replace(value=value)
@@ -247,18 +255,31 @@ class LockTable:
     # --- helpers ----------------------------------------------------------------------------------
 
     def on_lease_gone(self, lease: int, key: bytes) -> None:
-        """Remove the claims of an ended lease: first the waiters, then the holder."""
+        """Remove the claims of an ended lease: first the waiters, then the holder.
+
+        Claims that are held stay if another has revoked the lease, as their holders may still run.
+        """
         name = key.decode()
         line = self.get(name)
         if line is None:
             return
-        for waiter in line.leave_all(lease):
+        staying: set[Who] = set()
+        if self._is_revoked(lease):
+            staying = {
+                (lease, held.owner) for held in holding(line.claimants()) if held[0] == lease
+            }
+        if staying:
+            self._attachments.attach(REVOKED + lease, self._attachment_kind, key)
+        for waiter in line.leave_all(lease, but=staying):
             left = f"{self._kind}.left"
             self._fx.event(left, name, None, line.token, lease, waiter.owner)
-        if line.holder.lease == lease:
+        if line.holder.lease == lease and not staying:
             self._pass_on(name, line)
         else:
             self._put(name, line)
+
+    def _is_revoked(self, lease: int) -> bool:
+        return self._attachments.lease(REVOKED + lease) is not None
 
     def _pass_on(self, name: str, line: LockQueue) -> bool:
         """Pass the lock to the first waiter. Return False if there is none."""
@@ -283,7 +304,8 @@ class LockTable:
     def _detach(self, lease: int, name: str, still: bool) -> None:
         """Detach the lock from the lease, unless another claim `still` uses that lease."""
         if not still:
-            self._attachments.detach(lease, self._attachment_kind, name.encode())
+            for holder in (lease, REVOKED + lease):
+                self._attachments.detach(holder, self._attachment_kind, name.encode())
 
     def _put(self, name: str, line: LockQueue) -> None:
         self._fx.put(self._table, name.encode(), line.encode())
@@ -312,6 +334,11 @@ class LockTable:
         if any(claimant[:2] == (lease, owner) for claimant in holding(line.claimants())):
             return line.token
         return 0 if line.waits(lease, owner) else None
+
+    def is_held(self, name: str, lease: int, owner: bytes) -> bool:
+        """Return whether the claim holds the lock, and its lease has not been revoked."""
+        is_valid = lease < REVOKED and 0 < len(name.encode()) <= KEY_BYTES_MAX
+        return is_valid and bool(self.token_of(name, lease, owner)) and not self._is_revoked(lease)
 
     def scan(self, start: bytes, stop: bytes | None, limit: int) -> Iterator[tuple[str, LockQueue]]:
         """Yield the queues with start <= name < stop, in order."""

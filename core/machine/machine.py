@@ -12,7 +12,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import chain, repeat
 from typing import Any, Final
 
@@ -26,6 +26,7 @@ from quorate.core.machine.agents.ownership import AgentDeaths, AgentLinks, Agent
 from quorate.core.machine.checks import CHECKS, plain_puts
 from quorate.core.machine.commands import decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
+from quorate.core.machine.fences import Fences
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.table import JobTable
@@ -136,7 +137,9 @@ class Machine(MachineReads):
         self._due_jobs = DueJobs(fx, table, lambda: self._time.record.ms)
         self._jobs = JobApplier(fx, table, self._due_jobs, self._kv)
         self.jobs = JobReads(store, table)
+        self._fences = Fences(fx, self._locks, self._elections, self._repeat)
         self._handlers = self._handler_table()
+        self._refusals = dict.fromkeys(self._handlers, self._fences.refuse)
         self._request_ids.handlers = self._kv.large.handlers = self._handlers
 
     def _build_agents(self, meta: dict[str, Any]) -> None:
@@ -164,7 +167,9 @@ class Machine(MachineReads):
             ops.PUT_STAMPED: self._stamped.put,
             ops.COLLECT_TOMBSTONES: self.tombstones.collect,
             ops.TXN: self._jobs.guarding(
-                Transactions(self._fx, self._kv, lambda: self.command_version).run
+                Transactions(
+                    self._fx, self._kv, lambda: self.command_version, self._fences.holds
+                ).run
             ),
             ops.LEASE_GRANT: self._leases.grant,
             ops.LEASE_REVOKE: self._leases.revoke,
@@ -225,14 +230,46 @@ class Machine(MachineReads):
         for batch in decoded:
             if batch is None:
                 self._malformed_batches += 1
+            elif batch[3]:
+                self._apply_runs(*batch, applied)
             else:
-                self._apply_batch(*batch, applied)
+                self._apply_batch(batch[0], batch[1], batch[2], applied)
         self._close_entry(index, term, applied)
         self._applying = False
         return applied
 
+    def _apply_runs(
+        self,
+        session_id: int,
+        ack_low: int,
+        commands: list[list[Any]],
+        runs: Sequence[Any],
+        applied: Applied,
+    ) -> None:
+        """Apply a batch with fences. No fenced command ends a claim, so one check covers a run."""
+        holds, fences = self._fences.holds, runs[::2]
+        if all(fences) and all(map(holds, fences)):
+            self._apply_batch(session_id, ack_low, commands, applied)
+            return
+        start = 0
+        for fence, count in zip(fences, runs[1::2], strict=True):
+            run = commands[start : start + count]
+            self._apply_batch(session_id, ack_low, run, applied, is_refused=not holds(fence))
+            start += count
+
+    def _repeat(self, command: list[Any]) -> Result | None:
+        """Return the result of a `ONCE` whose request is known, which changes nothing."""
+        is_known = self._request_ids.find(command[2]) is not None
+        return self._handlers[ops.ONCE](command) if is_known else None
+
     def _apply_batch(
-        self, session_id: int, ack_low: int, commands: list[list[Any]], applied: Applied
+        self,
+        session_id: int,
+        ack_low: int,
+        commands: list[list[Any]],
+        applied: Applied,
+        *,
+        is_refused: bool = False,
     ) -> None:
         session = self._sessions.use(session_id, ack_low)
         self._fx.session = session_id
@@ -243,16 +280,15 @@ class Machine(MachineReads):
             applied += [(session_id, sequence, result) for sequence, result in refused]
             if session is None:
                 return
-        if len(commands) >= TOGETHER_COMMANDS_MIN and self._put_together(
-            session, commands, applied
-        ):
+        is_many = len(commands) >= TOGETHER_COMMANDS_MIN
+        if is_many and not is_refused and self._put_together(session, commands, applied):
             return
         results = session.results
         low = session.ack_low
         roomy = len(results) + len(commands) < SESSION_RESULTS_MAX and not session.carried
         fx = self._fx
         checks = CHECKS
-        handlers = self._handlers
+        handlers = self._refusals if is_refused else self._handlers
         for command in commands:
             sequence = command[0]
             result = results.get(sequence)

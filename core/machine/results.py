@@ -51,6 +51,7 @@ LEASE_FULL: Final = failed("lease_full")
 STALE_GENERATION: Final = failed("stale_generation")
 STALE_TERM: Final = failed("stale_term")
 NOT_HOLDER: Final = failed("not_holder")
+LOCK_LOST: Final = failed("lock_lost")
 QUEUE_FULL: Final = failed("queue_full")
 NOT_FOUND: Final = failed("not_found")
 TOO_LARGE: Final = failed("too_large")
@@ -92,6 +93,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     "stale_epoch": (NotFound, "this binding is gone: the name has a later epoch now"),
     "not_found": (NotFound, "it does not exist"),
     "not_holder": (LockLost, "the caller is neither holding it nor waiting for it"),
+    "lock_lost": (LockLost, "the lock is no longer held, so nothing was written"),
     "queue_full": (Overloaded, "too many callers are waiting for this lock or election"),
     "owner_dead": (OwnerDead, "an owner does not exist"),
     "owner_full": (LimitExceeded, "the agent already has the maximum number of owners"),

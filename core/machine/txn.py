@@ -23,9 +23,16 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS, WriteBat
 class Transactions:
     """Runs transactions over a key-value space."""
 
-    __slots__ = ("_fx", "_kv", "_run_by_op", "_version")
+    __slots__ = ("_fx", "_is_held", "_kv", "_run_by_op", "_version")
 
-    def __init__(self, fx: WriteBatch, kv: KvSpace, version: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        fx: WriteBatch,
+        kv: KvSpace,
+        version: Callable[[], int],
+        is_held: Callable[[bytes], bool],
+    ) -> None:
+        self._is_held = is_held
         self._version = version
         self._fx = fx
         self._kv = kv
@@ -50,6 +57,8 @@ class Transactions:
         held = all(
             compared(self._count(ns, key, operand + 1), operator, operand)
             if target == "count"
+            else compared(self._is_held(operand), operator, True)
+            if target == "held"
             else holds(
                 self._kv.record_or_tombstone(ns, key),
                 target,

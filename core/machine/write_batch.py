@@ -54,6 +54,7 @@ class WriteBatch:
         "failed_jobs",
         "get",
         "get_many",
+        "held_fences",
         "index",
         "job_changes",
         "lease_changes",
@@ -78,6 +79,8 @@ class WriteBatch:
         """The session whose command is being applied."""
         self.carried_bytes = 0
         """The size of the values in the current result, for the session's limit, or `CLOSED`."""
+        self.held_fences: set[bytes] = set()
+        """A cache of `Fences.holds`. It is cleared when a claim or a lease ends."""
         self.begin(0, 0)
 
     def begin(self, index: int, term: int) -> None:

@@ -122,12 +122,14 @@ async def keep(call: Call, request: OneLease) -> Lease:
 async def revoke(call: Call, request: OneLease) -> Revoked:
     """Revoke a lease and end what it owns.
 
-    An agent stops once it has lost its last owner, unless its `on_orphan` says otherwise.
+    An agent stops once it has lost its last owner, unless its `on_orphan` says otherwise. A lock
+    passes on when its holder has stopped, or when the lease would have expired.
     """
     from quorate.core.group.leases import THING
     from quorate.core.machine import commands, results
 
     lease = _lease_id(call, request)
-    result = await propose(call, f"{THING}\0{lease}", commands.lease_revoke(lease))
+    command = commands.lease_revoke(lease, by_holder=False)
+    result = await propose(call, f"{THING}\0{lease}", command)
     results.raise_for(result, f"lease {lease}")
     return Revoked(str(lease))

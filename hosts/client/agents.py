@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Unpack, cast
 
 from quorate.core.background_calls import resends_refusals
+from quorate.core.fence import unfenced
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
@@ -73,6 +74,7 @@ class RemoteAgents(Agents):
         starts = None if start is None else StartOptions(kind, start, self._owners)
         return AgentProxy(self._calls, name, None, KnownClass(methods, starts))
 
+    @unfenced
     @resends_refusals
     async def start(
         self,

@@ -23,6 +23,7 @@ from quorate.core.admission import Admission, LineStatistics
 from quorate.core.clock import fresh_random
 from quorate.core.errors import (
     ConfigError,
+    LockLost,
     NotCommitted,
     Overloaded,
     QuorateError,
@@ -33,7 +34,9 @@ from quorate.core.errors import (
     Unsupported,
     UsageError,
 )
+from quorate.core.fence import LOST, current_fence
 from quorate.core.forks import keep_loop_from_children, tell_children
+from quorate.core.group.fenced_commands import is_fenced
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.machine.downgrade import downgrade
@@ -67,9 +70,18 @@ TRACED: Final = ("agents.", "runs.")
 """Prefixes of the calls that carry a trace context, because they send or store a message."""
 VITAL: Final = ("pulse", "leases.renew")
 """Calls that bypass the limits and the send queue, so that a busy client keeps its leases."""
+FENCED: Final = (
+    *("store.change", "topic.publish", "api."),
+    *("jobs.put", "jobs.retry", "jobs.cancel", "jobs.purge"),
+)
+"""Prefixes of the calls that carry their caller's fence, apart from `group.propose`."""
 RESULT_WAITS: Final = ("jobs.ended", "run.answer")
 RESULT_WAITS_RATIO: Final = 0.9
 """Waits for results leave the rest of the host's room to the calls that may produce the results."""
+
+
+def _takes_fence(name: str, args: tuple[Any, ...]) -> bool:
+    return is_fenced(args[0]) if name == "group.propose" else name.startswith(FENCED)
 
 
 class ClusterLink:
@@ -116,18 +128,40 @@ class ClusterLink:
 
     async def change(self, name: str, timeout_s: float, *args: Any) -> Any:
         """Make a call that takes effect at most once, and return its answer."""
-        return await self._call(name, timeout_s, args, changes=True)
+        fence = current_fence.get()
+        if fence is None or not _takes_fence(name, args) or not (fence := fence.begin(self)):
+            return await self._call(name, timeout_s, args, changes=True)
+        try:
+            return await self._call(name, timeout_s, args, changes=True, fence=fence.claims)
+        except LockLost as error:
+            named = fence.error()  # the host does not know why the lock was lost
+            named.outcome = error.outcome
+            raise named from None
+        finally:
+            fence.end()
+
+    def group_id(self) -> str:
+        """Return the ID of the cluster's group, or "" if no host has reported one yet."""
+        return self._dialler.group
 
     async def read(self, name: str, timeout_s: float, *args: Any) -> Any:
         """Make a read-only call, and retry it on other hosts until the deadline."""
         return await self._call(name, timeout_s, args, changes=False)
 
     async def _call(
-        self, name: str, timeout_s: float, args: tuple[Any, ...], *, changes: bool
+        self,
+        name: str,
+        timeout_s: float,
+        args: tuple[Any, ...],
+        *,
+        changes: bool,
+        fence: bytes = b"",
     ) -> Any:
         until = self.loop.time() + timeout_s
         while True:
-            exchange = self.send(self.make(name, timeout_s, changes=changes), args)
+            exchange = self.make(name, timeout_s, changes=changes)
+            exchange.fence = fence
+            self.send(exchange, args)
             try:
                 return await exchange.answer
             except RemovedFromCluster:  # it had no effect, and `_receive_frames` has left that host
@@ -416,6 +450,10 @@ class ClusterLink:
                 if exchange.name not in connection.calls:
                     exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
                     continue
+                is_old = connection.command_version < COMMAND_VERSION
+                if is_old and exchange.fence == LOST:  # that host would apply the write
+                    exchange.fail(LockLost(f"{exchange.what} was not sent"))
+                    continue
                 began = self._sent_at = exchange.sent_at = self.loop.time()
                 if self._backlog.late_flows and (
                     refusal := self._backlog.on_start(ticket_of(exchange), began)
@@ -425,13 +463,11 @@ class ClusterLink:
                 left_ms = int(1000 * min(max(0, exchange.until - began), TIMEOUT_MAX_S))
                 exchange.sent, self._sent_on[id_] = True, connection
                 self._sent_bytes += len(body)
-                if (
-                    connection.command_version < COMMAND_VERSION
-                    and exchange.name == "group.propose"
-                ):
+                if is_old and exchange.name == "group.propose":
                     body = pack((downgrade(unpack(body)[0]),), exchange.what)
+                context = exchange.carried, b"" if is_old else exchange.fence
                 await connection.send(
-                    frames.Request(frames.CALL, id_, left_ms, exchange.name, body, exchange.carried)
+                    frames.Request(frames.CALL, id_, left_ms, exchange.name, body, *context)
                 )
             else:
                 if self._backlog.late_flows and not self._unsent:

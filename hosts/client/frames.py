@@ -68,6 +68,9 @@ class Request(NamedTuple):
     body: bytes = b""
     carried: bytes = b""
     """For CALL, the trace context (see `core/tracing.py`). It is omitted if it is empty."""
+    fence: bytes = b""
+    """For CALL, the claims on which its writes depend (see `core/fence.py`). It is omitted if it is
+    empty, and for a host of 0.4.0."""
 
 
 class Reply(NamedTuple):
@@ -96,12 +99,16 @@ def route_of(client: Any, member: Any) -> list[Any]:
 
 
 def write(frame: Request | Reply) -> bytes:
-    return codec.dumps(list(frame if frame[-1] else frame[:FIELDS_MIN]))
+    fields = list(frame)
+    while len(fields) > FIELDS_MIN and not fields[-1]:
+        fields.pop()
+    return codec.dumps(fields)
 
 
 def read_request(data: object) -> Request:
     """Decode a frame from a client. Raises `Malformed`."""
-    request = Request(*_fields(data, (CALL, CANCEL, READ), [int, int, int, str, bytes, bytes]))
+    types: list[type] = [int, int, int, str, bytes, bytes, bytes]
+    request = Request(*_fields(data, (CALL, CANCEL, READ), types))
     if len(request.carried) > CARRIED_BYTES_MAX:
         raise Malformed("the trace context of a call is too large")
     return request
@@ -117,7 +124,7 @@ def _fields(data: object, kinds: tuple[int, ...], types: list[type]) -> list[Any
         raise Malformed(f"a frame is a binary message of up to {FRAME_BYTES_MAX} bytes")
     found = codec.loads(data, depth_max=2)
     fields = cast("list[Any]", found) if type(found) is list else []
-    if list(map(type, fields)) not in (types, types[:FIELDS_MIN]) or fields[0] not in kinds:
+    if list(map(type, fields)) != types[: max(len(fields), FIELDS_MIN)] or fields[0] not in kinds:
         raise Malformed(f"this is not a frame of {PROTOCOL}")
     for field in fields:
         if type(field) is int and not 0 <= field < 1 << NUMBER_BITS:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from quorate.core.context_manager_errors import needs_async_with
 from quorate.core.group.barriers import Barrier
-from quorate.core.group.claims import Claims
+from quorate.core.group.claims import WAIT_S, Claims
 from quorate.core.group.elections import Election
 from quorate.core.group.guards.breaker import Breaker, Failures
 from quorate.core.group.guards.guards import Guards
@@ -121,14 +121,15 @@ class Client(ABC):
     ) -> Lock:
         """Create a handle for a distributed lock.
 
-        Acquire the lock with `async with`. If the lock is lost, the body of the block is cancelled.
+        Acquire the lock with `async with`. If the lock is lost, the body of the block is cancelled,
+        and the cluster refuses its writes.
 
         Args:
             name: The name of the lock.
             shared: Whether to hold the lock together with other shared holders, as a read lock.
             ttl: Seconds for a separate lease for this lock. By default a host uses its session
                 lease, and a client uses the `ttl` of `connect`.
-            timeout: Seconds to wait for the lock. Defaults to the timeout of the host or client.
+            timeout: Seconds to wait for the lock, 60 by default. With 0, only a free lock is taken.
             wait: If False, acquiring raises `Held` instead of waiting.
             holder: The holder name that other callers see. Defaults to the host's ID, or to a
                 client's machine name and process ID.
@@ -140,7 +141,7 @@ class Client(ABC):
             UsageError: An argument is invalid.
         """
         claims, slots = self._claims, slots_of_lock(shared)
-        seconds = claims.group.seconds(timeout)
+        seconds = WAIT_S if timeout is None else claims.group.seconds(timeout)
         return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
 
     def semaphore(
@@ -159,7 +160,7 @@ class Client(ABC):
             name: The name of the semaphore.
             slots: The maximum number of holders.
             ttl: Seconds for a separate lease, as for `lock`.
-            timeout: Seconds to wait for a slot. Defaults to the timeout of the host or client.
+            timeout: Seconds to wait for a slot, as for `lock`.
             wait: If False, acquiring raises `Held` instead of waiting.
             holder: The holder name that other callers see, as for `lock`.
 
@@ -170,7 +171,7 @@ class Client(ABC):
             UsageError: An argument is invalid.
         """
         claims, slots = self._claims, check_slots(slots)
-        seconds = claims.group.seconds(timeout)
+        seconds = WAIT_S if timeout is None else claims.group.seconds(timeout)
         return Lock(claims, name, ttl=ttl, timeout=seconds, wait=wait, slots=slots, holder=holder)
 
     def barrier(self, name: str, parties: int, *, ttl: float | None = None) -> Barrier:

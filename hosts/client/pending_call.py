@@ -60,7 +60,7 @@ class PendingCall:
         self._timeout_s = timeout_s
         self._timer = link.loop.call_at(self.until, self._on_deadline)
         self.size_bytes = 0
-        self.carried = b""
+        self.carried = self.fence = b""
         self.sent = self.lost = self._cancelled = self._needs_outcome = False
         self.request_id = ""
         """The request ID to include in `OutcomeUnknown`."""

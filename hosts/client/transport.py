@@ -14,6 +14,8 @@ from quorate.core.background_calls import call_context, resend
 from quorate.core.clock import Clock, Scheduler, SystemClock
 from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import UsageError
+from quorate.core.fence import current_fence, refuse_if_lost
+from quorate.core.group.fenced_commands import is_fenced, is_repeatable
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
 from quorate.core.group.request_id_release import FORGET_TIMEOUT_S
@@ -25,7 +27,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
-from quorate.hosts.client.connection import ClusterLink, log
+from quorate.hosts.client.connection import FENCED, ClusterLink, log
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 
 T = TypeVar("T")
@@ -65,6 +67,9 @@ class RemoteTransport:
     def group_changes(self) -> int:
         return self.link.group_changes
 
+    def group_id(self) -> str:
+        return self.link.group_id()
+
     def new_id(self) -> int:
         return self.rng.getrandbits(ID_BITS) or 1
 
@@ -89,6 +94,8 @@ class RemoteTransport:
         if call_context.get():
             return await resend(self.propose, command, size_bytes, timeout=timeout)
         commands.validate(command)
+        if current_fence.get() is not None and is_fenced(command) and not is_repeatable(command):
+            refuse_if_lost(self)
         return await self.link.change("group.propose", self.seconds(timeout), command)
 
     async def read(
@@ -129,6 +136,8 @@ class RemoteTransport:
         """
         if unknown := change.keys() - WriteKeywords.__annotations__:
             raise UsageError(f"{name}: there is no option {min(unknown)!r}")
+        if name.startswith(FENCED) and not change.get("request_id"):
+            refuse_if_lost(self)
         named = change["request_id"] = self.once.name(change.get("request_id"), change.get("retry"))
         self.once.tracker.add_record(named, self._forget, named)
         return await self.once.again(

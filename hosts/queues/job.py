@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, Unpac
 
 from quorate.core import codec, typed
 from quorate.core.errors import JobFailed, UsageError
+from quorate.core.fence import write_in_flight
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
@@ -243,7 +244,8 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
         """
         ref, once = self._ref, self._ref.transport.once
         named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
-        await once.again(lambda s: ref.jobs.retry(s, ref.name, self.id, named or ""), **change)
+        with write_in_flight():
+            await once.again(lambda s: ref.jobs.retry(s, ref.name, self.id, named or ""), **change)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         """Delete the job, unless it is done. The result of a worker that has the job is rejected.
@@ -255,8 +257,9 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        ref = self._ref
-        await ref.transport.once.again(lambda s: ref.jobs.cancel(s, ref.name, self.id), **change)
+        ref, once = self._ref, self._ref.transport.once
+        with write_in_flight():
+            await once.again(lambda s: ref.jobs.cancel(s, ref.name, self.id), **change)
 
     def __repr__(self) -> str:
         return f"<Job {self.id!r} of {self._ref.name!r}>"

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 from quorate.core.error_logging import RepeatFilter
 from quorate.core.errors import (
     JobLost,
+    LockLost,
     NotFound,
     QuorateError,
     Refused,
@@ -152,12 +153,16 @@ class Jobs:
         The queue's name, the ID and the size must be valid.
         """
         job = (id_, data, encode_options(options))
-        if len(data) == REFERENCE_BYTES and is_reference(data):
-            # It gets its own command, which fails if the upload is gone.
-            outcome = (await self._send_puts(left_s, queue, [(job, options.declared)])).get(0)
-        else:
-            key = queue, round(left_s / TIMEOUT_STEP_S)
-            outcome = await self._puts.add(key, (job, options.declared), size_of_job(job), left_s)
+        put = job, options.declared
+        try:
+            if len(data) == REFERENCE_BYTES and is_reference(data):
+                # It gets its own command, which fails if the upload is gone.
+                outcome = (await self._send_puts(left_s, queue, [put])).get(0)
+            else:
+                key = queue, round(left_s / TIMEOUT_STEP_S)
+                outcome = await self._puts.add(key, put, size_of_job(job), left_s)
+        except LockLost as error:
+            (outcome,) = self._repeated(queue, [id_], error)
         if outcome == "full":
             raise checks.full(queue)
         return outcome
@@ -172,11 +177,21 @@ class Jobs:
         """
         encoded = encode_options(options)
         puts: list[Put] = [((*job, encoded), options.declared) for job in jobs]
-        outcomes = await self._send_puts(left_s, queue, puts)
+        try:
+            outcomes = await self._send_puts(left_s, queue, puts)
+        except LockLost as error:
+            return len(jobs), self._repeated(queue, [id_ for id_, _ in jobs], error)
         count = min(
             (at for at, outcome in outcomes.items() if outcome == "full"), default=len(jobs)
         )
         return count, [outcome for outcome in outcomes.values() if outcome != "full"]
+
+    def _repeated(self, queue: str, ids: list[str], error: LockLost) -> list[View]:
+        """Return the jobs of a put whose lock is lost if it is a repeat, or else raise `error`."""
+        jobs = [self._view(queue, id_, *row) for id_ in ids if (row := self._find(queue, id_))]
+        if len(jobs) < len(ids):
+            raise error
+        return jobs
 
     async def _put_batch(
         self, key: BatchKey, puts: list[Put], left_s: float
@@ -416,6 +431,10 @@ class Jobs:
             status = await self.writes.retry(await self._await_time(left_s), queue, id_, request_id)
         except NotFound:
             raise _not_found(queue, id_) from None
+        except LockLost:
+            if request_id and (job := self._find(queue, id_)) and job[0].retried == request_id:
+                return
+            raise
         if status:
             raise Refused(f"job {id_!r} is {status}: only a failed job can be retried")
 

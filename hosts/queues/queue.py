@@ -10,13 +10,14 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
 
 from quorate.core import tracing, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context
 from quorate.core.codec import decode_value, show_value
 from quorate.core.errors import (
+    LockLost,
     NotFound,
     OutcomeUnknown,
     Overloaded,
@@ -24,6 +25,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.fence import current_fence, refuse_if_lost, write_in_flight
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
@@ -48,6 +50,8 @@ if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
     from quorate.hosts.model.turn import Turn
     from quorate.hosts.queues.job_service import Jobs
+
+_R = TypeVar("_R")
 
 TAKE_TTL_S: Final = 30.0
 WORK_TTL_S: Final = 10.0
@@ -195,11 +199,22 @@ class Queue(Generic[V]):
         if (turn := committing_turn(delivery)) is not None:
             return (await self._put_with(turn, [data], options, change))[0]
         put = partial(self._put, data, options)
+        if current_fence.get() is not None:
+            put = partial(self._fenced, put)
         if delivery:
             warn_if_repeated(delivery, change)
         if delivery and (sent := await put_in_run(self.name, [data], options, change, put)):
             return RunJob(self._ref, {"id": sent[0], "data": data, "key": key}, sent[1])
         return await put(change)
+
+    async def _fenced(
+        self, put: Callable[[WriteKeywords], Awaitable[_R]], change: WriteKeywords
+    ) -> _R:
+        """Make a put for which the release of the caller's locks waits."""
+        if not change.get("request_id"):  # only the cluster can recognise a repeat
+            refuse_if_lost(self._transport)
+        with write_in_flight():
+            return await put(change)
 
     async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[V]:
         is_repeat = False
@@ -286,7 +301,7 @@ class Queue(Generic[V]):
         data = [self._encoded(value) for value in values]
         if (turn := committing_turn(delivery)) is not None:
             return await self._put_with(turn, data, options, change)
-        put = partial(self._put_many, data, options)
+        put = partial(self._fenced, partial(self._put_many, data, options))
         if delivery:
             warn_if_repeated(delivery, change)
         if delivery and (sent := await put_in_run(self.name, data, options, change, put)):
@@ -338,7 +353,7 @@ class Queue(Generic[V]):
                 else Job(self._ref, {"id": id_, "data": data, "key": options.key})
                 for id_, data in jobs
             ]
-        except (Unavailable, Overloaded) as error:
+        except (Unavailable, Overloaded, LockLost) as error:
             if added:
                 error.outcome = "unknown"
                 vars(error)["request_id"] = named
@@ -568,14 +583,15 @@ class Queue(Generic[V]):
 
     async def _purge(self, status: str, left_s: float, *, delete: bool, start: Cursor = "") -> int:
         total, after = 0, start
-        while after is not None:
-            try:
-                count, after = await self._jobs.purge(left_s, self.name, status, after, delete)
-            except Unavailable as error:
-                if total:
-                    error.outcome = "unknown"
-                raise
-            total += count
+        with write_in_flight():
+            while after is not None:
+                try:
+                    count, after = await self._jobs.purge(left_s, self.name, status, after, delete)
+                except (Unavailable, LockLost) as error:
+                    if total:
+                        error.outcome = "unknown"
+                    raise
+                total += count
         return total
 
     def __repr__(self) -> str:
@@ -636,6 +652,8 @@ async def retry_failed_for_http(queue: Queue[V], *, timeout: float) -> int:
     async def retry(job: Job[V]) -> bool:
         try:
             await job.retry(timeout=timeout)
+        except LockLost:
+            raise
         except (NotFound, Refused):  # somebody else has retried or deleted it
             return False
         return True
@@ -650,7 +668,7 @@ async def retry_failed_for_http(queue: Queue[V], *, timeout: float) -> int:
             total += ends.count(True)
             if errors := [end for end in ends if isinstance(end, BaseException)]:
                 raise errors[0]
-    except Unavailable as error:
+    except (Unavailable, LockLost) as error:
         if total:
             error.outcome = "unknown"
         raise

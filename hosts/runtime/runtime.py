@@ -196,7 +196,7 @@ class Runtime(Hooks):
             context, self.queues, self.topics, self._queue_maintenance.on_beat
         )
         self.reporter.listen_to(self.partition, self.leases, self.stores, self.agents)
-        self.topics.publisher.cluster = lambda: self.folder.journal.group
+        self.group.group_id = lambda: self.folder.journal.group
         self.topics.events.unreachable = lambda: self.partition.status().unreachable
         self.queues.workers.on_drain = self._on_workers_drain
         self.stores.when_opened.append(self.topics.unsequenced.on_stores_opened)

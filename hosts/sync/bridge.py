@@ -21,6 +21,7 @@ from typing import Any, Final, TypeVar
 
 from quorate.core.background_calls import forget_earlier_turns, wait_for_earlier_turns
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
+from quorate.core.fence import Grant, add_grant, current_fence, remove_grant
 from quorate.core.tasks import shield, start_task
 from quorate.hosts.sync.threads import start_loop
 
@@ -153,6 +154,8 @@ class Block:
         self.lost: QuorateError | None = None
         self.calls: set[asyncio.Task[Any]] = set()
         self._task: asyncio.Task[None] | None = None
+        self._grants: tuple[Grant, ...] = ()
+        """What the block has locked. It fences the thread that runs the body."""
         self._left = asyncio.Event()
         self._raised: tuple[Any, Any, Any] = (None, None, None)
 
@@ -165,6 +168,8 @@ class Block:
             raise
         self.open = True
         _blocks.set((*(one for one in _blocks.get() if one.open), self))
+        for grant in self._grants:
+            add_grant(grant)
 
     async def _enter(self) -> None:
         entered: asyncio.Future[None] = asyncio.Future()
@@ -181,6 +186,8 @@ class Block:
 
     async def _hold(self, entered: asyncio.Future[None]) -> None:
         await self._manager.__aenter__()
+        if (fence := current_fence.get()) is not None:
+            self._grants = fence.grants
         entered.set_result(None)
         try:
             await self._left.wait()
@@ -199,6 +206,8 @@ class Block:
         In a forked child this does nothing, because the parent holds the resource.
         """
         self.open = False
+        for grant in self._grants:
+            remove_grant(grant)
         if self.bridge.forked:
             return
 

@@ -7,7 +7,7 @@ for store updates.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Iterator
 from functools import cached_property, partial
 from typing import Any, Final
 
@@ -22,6 +22,7 @@ from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
+from quorate.core.fence import refuse_if_lost
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.machine import results
@@ -76,8 +77,6 @@ class Publisher:
     ) -> None:
         self._background, self._unsequenced, self._declared = background, unsequenced, declared
         self._group = background.group
-        self.cluster: Callable[[], object] = lambda: self
-        """Identifies this cluster among several in one process."""
         self.total = 0
         self._batcher = Batcher(self._group.own_loop, self._write_batch, BATCH)
         self._waiting_publishes = OrderedDict[object, None]()
@@ -252,8 +251,8 @@ class Publisher:
         if turn is None or not turn.can_write:
             return None
         holder = activation_of(turn)
-        theirs: Publisher = holder.host.services.topics.publisher
-        return turn if not holder.anonymous and theirs.cluster() == self.cluster() else None
+        is_here = holder.host.context.group.group_id() == self._group.group_id()
+        return turn if is_here and not holder.anonymous else None
 
     def _with_commit(self, turn: Turn, row: Row, request: UpdateRequest) -> Any:
         holder = activation_of(turn)
@@ -274,6 +273,8 @@ class Publisher:
         await wait_for_actor(self._store.core.plane, request.until)
         if request.session is not None:
             await writes.caught_up(row.topic, request.session.past, request.until)
+        if not writes.made_locally(row.topic, request.request_id):
+            refuse_if_lost(self._group)
         receipt = await writes.make_here(row.topic, partial(self._unsequenced.put, row), request)
         if isinstance(row, Row):
             return receipt

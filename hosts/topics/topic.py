@@ -17,6 +17,7 @@ from quorate.core import typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, wait_for_earlier_turns
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
+from quorate.core.fence import write_in_flight
 from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
 from quorate.core.public_api import PublicApi
@@ -127,7 +128,8 @@ class Topic(Generic[T]):
             )
         self._use()
         draft = draft_of(self.name, subject, value, self._kind)
-        return await self._topics.publisher.publish(self.name, draft, update)
+        with write_in_flight():
+            return await self._topics.publisher.publish(self.name, draft, update)
 
     def watch(
         self,

@@ -116,7 +116,7 @@ class Observer:
             decoded = decode_batch(batch)
             if decoded is None:
                 continue
-            session, _, commands = decoded
+            session, _, commands, _ = decoded
             for command in commands:
                 key = (session, command[0])
                 if command[1] != ops.AGENT_COMMIT or key in self._answered:

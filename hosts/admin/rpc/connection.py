@@ -26,6 +26,7 @@ from quorate.core.errors import (
     RemovedFromCluster,
     Unsupported,
 )
+from quorate.core.fence import LOST, Fence, Grant, current_fence
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.version import COMMAND_VERSION, VERSION
@@ -197,6 +198,11 @@ class CallHandler:
             raise RemovedFromCluster(
                 f"{name}: host {host.id!r} is no longer a member of the cluster"
             )
+        if request.fence:
+            grant = Grant(request.fence, "the client's lock", host.runtime.group)
+            if request.fence == LOST:
+                grant.lose("the client has reported that")
+            current_fence.set(Fence((grant,), is_begun=True))
         try:
             with tracing.resumed(codec.loads(request.carried) if request.carried else None, ""):
                 return await function(call, *checked(function, unpack(request.body), name))

@@ -77,7 +77,7 @@ def _check_allowed(call: Call, command: Sequence[Any]) -> None:
         if not _names_an_owner(command):
             _check_namespace(command[1])
     elif op in (ops.LEASE_GRANT, ops.LEASE_REVOKE):
-        check_leases(call.role, call.host, command[-1:])
+        check_leases(call.role, call.host, [command[2 if op == ops.LEASE_GRANT else 1]])
     elif op in (ops.LOCK_ACQUIRE, ops.LOCK_RELEASE):
         if command[1] == compaction.LOCK:
             demand("operate", call.role, f"the lock {compaction.LOCK!r}")

@@ -34,6 +34,7 @@ from quorate.core.errors import (
     UnknownClass,
     UsageError,
 )
+from quorate.core.fence import unfenced
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
@@ -269,6 +270,7 @@ class Agents(PublicApi):
 
     # --- starting ---------------------------------------------------------------------------------
 
+    @unfenced
     @resends_refusals
     async def start(
         self,

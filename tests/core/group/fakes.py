@@ -110,7 +110,7 @@ class Bench:
         ids = iter(range(100, 10_000))
         self.submitter = Submitter(
             driver=self.driver,
-            encode=lambda session, ack_low, commands: (session, ack_low, list(commands)),  # type: ignore[arg-type,return-value]
+            encode=lambda session, ack_low, commands, _: (session, ack_low, list(commands)),  # type: ignore[arg-type,return-value]
             open_command=lambda session: ("open", session),
             is_session_expired=lambda result: result == EXPIRED,
             new_session_id=lambda: next(ids),

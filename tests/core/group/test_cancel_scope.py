@@ -25,8 +25,8 @@ class Held:
         self.scope.enter()
         return self.scope
 
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        error = await self.scope.leave(kind)
+    async def __aexit__(self, kind: object, value: BaseException | None, _: object) -> None:
+        error = await self.scope.leave(value)
         if error is not None:
             raise error
 

@@ -135,7 +135,7 @@ def gaps(row):
     command = commands.txn([], [example]) if is_step else example
     if not is_step and op not in Machine(DictStore())._handler_table():
         yield "apply it: _handler_table in core/machine/machine.py"
-    if op in _TXN_CHECKS and op not in Transactions(Mock(), Mock(), Mock())._run_by_op:
+    if op in _TXN_CHECKS and op not in Transactions(Mock(), Mock(), Mock(), Mock())._run_by_op:
         yield "apply it in a transaction: core/machine/txn.py"
     if row.version > COMMAND_VERSION:
         yield "increase COMMAND_VERSION in core/version.py"

@@ -99,7 +99,7 @@ async def test_a_lock_is_released_by_any_task_and_taken_again(a):
     assert await lock.wait_lost() == "it is not held"
     token, twice = await asyncio.gather(lock.acquire(), lock.acquire(), return_exceptions=True)
     assert "in use" in str(twice)
-    why, *_ = await asyncio.gather(lock.wait_lost(), lock.release(), lock.release())
+    why, *_ = await asyncio.gather(lock.wait_lost(), lock.release())
     assert why == "it was released"
     async with lock:
         assert lock.token > token

@@ -321,7 +321,7 @@ def _caller(host: OurHost) -> Callable[[str], Answer]:
     assert incarnation is not None
     submitter = Submitter(
         driver=host.driver,
-        encode=commands.encode_batch,
+        encode=lambda session, ack_low, batch, _: commands.encode_batch(session, ack_low, batch),
         open_command=lambda session: commands.open_session(host.state.applied_index),
         is_session_expired=is_session_expired,
         new_session_id=count(1).__next__,

@@ -1,0 +1,43 @@
+"""Decides which commands carry the fence of their caller: a program's writes, not quorate's own."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any, Final
+
+from quorate.core.group.namespaces import CALLER_MAINTAINED, is_reserved
+from quorate.core.machine import ops
+from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
+
+KEY_WRITES: Final = frozenset((*ops.KEY_WRITES, ops.PUT_STAMPED))
+JOB_WRITES: Final = (ops.JOBS_PUT, ops.JOB_RETRY, ops.JOB_CANCEL, ops.JOBS_PURGE, ops.JOB_FINISH)
+"""The report of a worker is missing, because the job's token fences it."""
+REPEATABLE: Final = (ops.ONCE, ops.JOBS_PUT, ops.JOB_RETRY)
+"""Only the group knows whether these repeat a write that was applied while the lock was held."""
+
+
+def is_fenced(command: Sequence[Any]) -> bool:
+    """Return whether a valid command writes a program's keys, stores, jobs or messages."""
+    op = command[0]
+    if op in KEY_WRITES:
+        if command[1] == TOPICS:
+            return op == ops.PUT and command[2].startswith("m*")
+        return _is_of_program(command[1])
+    if op in (ops.ONCE, ops.WITH_UPLOADS):
+        return is_fenced(command[-1])
+    if op == ops.TXN:
+        return any(step[1] != TOPICS and is_fenced(step) for step in (*command[2], *command[3]))
+    return op in JOB_WRITES
+
+
+def is_repeatable(command: Sequence[Any]) -> bool:
+    """Return whether a command must reach the group although its lock is known to be lost."""
+    return (command[-1] if command[0] == ops.WITH_UPLOADS else command)[0] in REPEATABLE
+
+
+@lru_cache(maxsize=1024)
+def _is_of_program(namespace: str) -> bool:
+    if namespace.startswith((STORE_PREFIX, "e:")):  # a store, or its event logs
+        return not namespace[2:].startswith("quorate.")
+    return not is_reserved(namespace) and namespace not in CALLER_MAINTAINED
