@@ -53,7 +53,7 @@ from quorate.core.group.kv_results import Deleted, Receipt, Record, TxnResult
 from quorate.core.group.lease_validity import Leased
 from quorate.core.group.mirror import Followed
 from quorate.core.group.name_registry import Name
-from quorate.core.group.txn import Else, If, Then
+from quorate.core.group.txn import Else, If, IsHeld, Then
 from quorate.core.group.wait_queue import Kind
 from quorate.core.group.watch import Event
 from quorate.core.machine.commands import Policy
@@ -406,7 +406,7 @@ class KV:
         prefix: str = "",
         *,
         after: str = "",
-        limit: int = ...,
+        limit: int | None = None,
         reverse: bool = False,
         level: Level = "linearizable",
         timeout: float | None = None,
@@ -472,7 +472,7 @@ class Registry:
         pattern: str | None = None,
         *,
         prefix: str = "",
-        limit: int = ...,
+        limit: int | None = None,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
@@ -481,7 +481,7 @@ class Registry:
         self,
         text: str,
         *,
-        limit: int = ...,
+        limit: int | None = None,
         after: str = "",
         level: Level = "local",
         timeout: float | None = None,
@@ -522,6 +522,7 @@ class Agents:
     def register_any(self) -> None: ...
     def kinds(self) -> builtins.list[str]: ...
     def classes(self) -> dict[str, dict[str, int]]: ...
+    @unfenced
     def start(
         self,
         cls: builtins.type[A] | A | str,
@@ -604,15 +605,17 @@ class Agents:
         host: str | None = None,
         status: str | None = None,
         meta: Any = None,
-        limit: int = ...,
+        limit: int | None = None,
         after: str = "",
     ) -> LocalPages[AgentInfo]: ...
-    def find(self, text: str, *, limit: int = ..., after: str = "") -> LocalPages[AgentInfo]: ...
+    def find(
+        self, text: str, *, limit: int | None = None, after: str = ""
+    ) -> LocalPages[AgentInfo]: ...
     def count(self, prefix: str = "") -> int: ...
     def watch(
         self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
     ) -> Watch: ...
-    def history(self, name: str, *, limit: int = 1000) -> builtins.list[dict[str, Any]]: ...
+    def history(self, name: str, *, limit: int | None = None) -> builtins.list[dict[str, Any]]: ...
     def describe(self, name: str, *, timeout: float | None = None) -> dict[str, Any]: ...
     def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
@@ -668,7 +671,7 @@ class Runs:
     def pause_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None: ...
     def resume_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None: ...
     def schedules(
-        self, *, after: str = "", limit: int = ..., timeout: float | None = None
+        self, *, after: str = "", limit: int | None = None, timeout: float | None = None
     ) -> Pages[Schedule]: ...
     def retention(self, *, timeout: float | None = None) -> float: ...
     def set_retention(self, seconds: float, **change: Unpack[WriteKeywords]) -> None: ...
@@ -683,7 +686,7 @@ class Runs:
         until: float | None = None,
         order: Order = "id",
         after: str = "",
-        limit: int = ...,
+        limit: int | None = None,
     ) -> LocalPages[Run[Any]]: ...
     def count(
         self,
@@ -707,6 +710,8 @@ class Lock:
     name: str
     @property
     def lost(self) -> bool: ...
+    @property
+    def held(self) -> IsHeld: ...
     def wait_lost(self) -> str: ...
     def __exit__(
         self,
@@ -810,7 +815,12 @@ class Store(Generic[V]):
     def get_entry(self, key: str, **options: Unpack[ReadOptions]) -> Entry[V]: ...
     def siblings(self, key: str, **options: Unpack[ReadOptions]) -> builtins.list[V]: ...
     def keys(
-        self, prefix: str = "", *, after: str = "", limit: int = ..., timeout: float | None = None
+        self,
+        prefix: str = "",
+        *,
+        after: str = "",
+        limit: int | None = None,
+        timeout: float | None = None,
     ) -> Pages[str]: ...
     def conflicts(self, *, after: bytes = b"", follow: bool = True) -> Conflicts: ...
     def versions_seen(self, key: str) -> dict[int, int]: ...
@@ -891,7 +901,9 @@ class Queue(Generic[V]):
         grace: float | None = None,
     ) -> None: ...
     def get(self, id: str, *, timeout: float | None = None) -> Job[V]: ...
-    def list(self, *, status: str = "", after: str = "", limit: int = ...) -> Pages[Job[V]]: ...
+    def list(
+        self, *, status: str = "", after: str = "", limit: int | None = None
+    ) -> Pages[Job[V]]: ...
     def describe(self, *, timeout: float | None = None) -> dict[str, Any]: ...
     def purge(self, *, status: str = "waiting", timeout: float | None = None) -> int: ...
     def delete(self, *, timeout: float | None = None) -> None: ...
@@ -899,11 +911,8 @@ class Queue(Generic[V]):
 class LocalPages(Generic[_T]):
     def result(self, timeout: float | None = None) -> Page[_T]: ...
     def __iter__(self) -> _Stream[_T]: ...
+    after: str | None
     cursor: int
-    @property
-    def after(self) -> str | None: ...
-    @after.setter
-    def after(self, after: str | None) -> None: ...
 
 class Session:
     def __enter__(self) -> Self: ...
@@ -1063,6 +1072,8 @@ class Leadership:
     name: str
     @property
     def lost(self) -> bool: ...
+    @property
+    def held(self) -> IsHeld: ...
     def wait_lost(self) -> str: ...
     def __exit__(
         self,
@@ -1146,7 +1157,7 @@ class EventLog:
         after: Place = None,
         level: ReadLevel | None = None,
         session: Any = None,
-        limit: int = ...,
+        limit: int | None = None,
         timeout: float | None = None,
     ) -> builtins.list[Event_]: ...
     def version(
