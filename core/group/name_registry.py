@@ -7,20 +7,17 @@ unregisters with its epoch cannot remove a later binding of the same name.
 from __future__ import annotations
 
 from typing import Any, NamedTuple
-from weakref import WeakValueDictionary
 
 from quorate.core import codec
-from quorate.core.error_logging import log
 from quorate.core.errors import NotFound, UsageError
 from quorate.core.group.kv import Level
-from quorate.core.group.leases import REVOKED, STOPPED, Lease, Leases
+from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.mirror import Followed, follow
-from quorate.core.group.name_keeper import NameKeeper
+from quorate.core.group.name_keeper import KeptName, NameKeeper
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision, set_value_type
 from quorate.core.machine import commands, patterns, results
 from quorate.core.machine.commands import Policy
-from quorate.core.machine.limits import LEASE_ATTACHMENTS_MAX
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.pagination import Page, Pages, check_limit
@@ -86,9 +83,9 @@ class Registry:
         self._group = group
         self._leases = leases
         self._holder = holder
+        self._shared_keeper = NameKeeper(group, leases, holder, insists=False)
         self._keepers: dict[str, NameKeeper] = {}
-        self._leased_names = WeakValueDictionary[str, Lease]()
-        """The lease of each name that `register` has bound, to log the names that are lost."""
+        """The keeper of each name of `keep_registered`."""
 
     async def keep_registered(
         self,
@@ -101,9 +98,9 @@ class Registry:
     ) -> Name:
         """Register a name, and keep it registered for as long as this host or client runs.
 
-        If the name is lost, as after a long pause, it is registered again as soon as it is free.
-        It is never taken from a different holder. `unregister` or a graceful stop releases it at
-        once. If this call fails or is cancelled, the name is not kept.
+        Unlike `register`, this waits for a name that is taken, and binds it again whenever it is
+        free. It is never taken from a different holder. `unregister` or a graceful stop releases it
+        at once. If this call fails or is cancelled, the name is not kept.
 
         Args:
             name: The name to register.
@@ -123,19 +120,20 @@ class Registry:
             UsageError: This host or client already keeps the name.
             Unavailable: The cluster did not confirm the registration in time.
         """
-        if check_text(name, "a name") in self._keepers and not self._keepers[name].task.done():
+        if check_text(name, "a name") in self._keepers and self._keepers[name].names:
             raise UsageError(f"this process already keeps the name {name!r}: unregister it first")
         holder = self._holder if holder is None else check_text(holder, "a holder")
         seconds = self._group.seconds(timeout)
         if timeout is None:
             seconds += 2 * self._leases.session_ttl_s
-        keeper = self._keepers[name] = NameKeeper(
-            self._group, self._leases, name, codec.encode_value(value), _encode_meta(meta), holder
-        )
+        unbound = Registration(name, 0, 0, codec.encode_value(value), _encode_meta(meta), 0)
+        keeper = NameKeeper(self._group, self._leases, holder, insists=True)
+        keeper.add(unbound)
+        self._keepers[name] = keeper
         try:
             return name_of(await keeper.wait_registered(seconds))
         except BaseException:
-            keeper.task.cancel()
+            keeper.close()
             if self._keepers.get(name) is keeper:
                 del self._keepers[name]
             raise
@@ -152,9 +150,10 @@ class Registry:
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> Name:
-        """Bind a name to a value, once. For service discovery, use `keep_registered`.
+        """Bind a name to a value for as long as this host or client runs.
 
-        If the lease is lost, so is the name, and a warning is logged.
+        If the name expires during an outage, it is bound again afterwards, under a higher epoch,
+        unless a successor has it. A restarted host replaces the binding of its earlier process.
 
         Args:
             name: The name to register.
@@ -163,8 +162,8 @@ class Registry:
             on_conflict: What to do if the name is taken. `"fail"` raises `NameTaken`,
                 `"use_existing"` returns the current binding, and `"replace"` replaces it under a
                 higher epoch.
-            lease: The lease, or lease ID, that ends the binding. Defaults to the host's session
-                lease. 0 makes the binding permanent.
+            lease: A lease, or lease ID, that ends the binding for good. 0 makes the binding
+                permanent.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
             request_id: An idempotency key, as for `KV.put`.
             retry: A `Retry` or a number of attempts, as for `KV.put`.
@@ -177,42 +176,38 @@ class Registry:
             LeaseExpired: The lease has ended.
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
-        check_text(name, "a name")
-        seconds = self._group.seconds(timeout)
-        held = await self._leases.session(timeout=seconds) if lease is None else lease
-        encoded = codec.encode_value(value)
-        encoded_meta = _encode_meta(meta)
-        command = commands.name_register(
-            name, encoded, encoded_meta, self._leases.require(held), on_conflict
-        )
+        encoded, encoded_meta = codec.encode_value(value), _encode_meta(meta)
+        commands.validate(commands.name_register(name, encoded, encoded_meta, 0, on_conflict))
+        keeper, once = self._shared_keeper, self._group.once
+        named = once.name(request_id, retry)
         size_bytes = len(name) + len(encoded) + len(encoded_meta) + 16
-        _, _, answer = await self._group.once.propose(
-            SCOPE + name, command, size_bytes, seconds, request_id, retry
-        )
-        _, outcome, row = results.raise_for(answer, f"register {name!r}")
-        if outcome != "existing":
-            self._leased_names.pop(name, None)
-            if isinstance(held, Lease):
-                self._track(name, held)
-        return name_of(Registration(*row), outcome)
 
-    def _track(self, name: str, lease: Lease) -> None:
-        self._leased_names[name] = lease
-        if len(self._leased_names) > LEASE_ATTACHMENTS_MAX:  # others may have unregistered them
-            del self._leased_names[next(iter(self._leased_names))]
-        lease.when_lost(self._log_lost_names)
-
-    def _log_lost_names(self, why: str) -> None:
-        names = [name for name, lease in self._leased_names.items() if lease.lost == why]
-        for name in names:
-            del self._leased_names[name]
-        if names and why not in (REVOKED, STOPPED):
-            log.warning(
-                "these names are lost with their lease (%s): %.2000s. To register a name again "
-                "automatically, use registry.keep_registered()",
-                why,
-                names,
+        async def attempt(left_s: float) -> Name:
+            held = await keeper.lease(left_s) if lease is None else lease
+            is_replacing = lease is None and await keeper.remove_predecessor(name, left_s)
+            if (kept := keeper.names.get(name)) and not kept.is_wanted:
+                del keeper.names[name]  # or its removal could hit the new binding
+            command = commands.name_register(
+                name, encoded, encoded_meta, self._leases.require(held), on_conflict
             )
+            _, _, answer = await once.propose(SCOPE + name, command, size_bytes, left_s, named)
+            _, outcome, row = results.raise_for(answer, f"register {name!r}")
+            binding = Registration(*row)
+            if keeper.owns(binding) and (outcome != "existing" or name not in keeper.names):
+                keeper.add(binding, may_be_gone=request_id is not None)
+            return name_of(
+                binding, "replaced" if is_replacing and outcome != "existing" else outcome
+            )
+
+        return await once.again(attempt, timeout=timeout, request_id=named, retry=retry)
+
+    def _kept(self, name: str, epoch: int) -> tuple[NameKeeper, KeptName | None]:
+        """Return the keeper of a name, and its record unless `epoch` names another binding."""
+        keeper = self._keepers.get(check_text(name, "a name"), self._shared_keeper)
+        kept = keeper.names.get(name)
+        if kept and name not in self._keepers and epoch not in (0, kept.first_epoch):
+            return keeper, kept if epoch == kept.binding.epoch else None
+        return keeper, kept
 
     async def unregister(
         self,
@@ -225,46 +220,64 @@ class Registry:
     ) -> bool:
         """Remove a name's binding.
 
-        If this host or client keeps the name registered, it stops doing so, and removes only its
-        own binding, whatever the epoch.
+        A name that was registered without `lease=` is removed only if this host or client has
+        bound it, or if `epoch` names the binding. The caller stops keeping it, even if this fails.
 
         Args:
             name: The name to unregister.
-            epoch: Remove only the binding with this epoch. By default any binding is removed.
+            epoch: Remove only the binding with this epoch. For the caller's own name, the epoch
+                that `register` returned stays valid after an outage.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
             request_id: An idempotency key, as for `KV.put`.
             retry: A `Retry` or a number of attempts, as for `KV.put`.
 
         Returns:
-            Whether the name was registered.
+            Whether a binding was removed.
 
         Raises:
             NotFound: The binding has another epoch than `epoch`.
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
-        check_text(name, "a name")
-        keeper = self._keepers.get(name)
+        keeper, kept = self._kept(name, epoch)
+        is_insisting, once = name in self._keepers, self._group.once
+        named = once.name(request_id, retry)
+
+        async def removable_epoch(left_s: float) -> int:
+            if epoch and not kept:
+                return epoch
+            binding = await self._group.read("linearizable", left_s, Machine.name, name)
+            if binding is None:
+                return NO_EPOCH
+            if keeper.owns(binding) or not (
+                kept or await keeper.belongs_to_a_process(binding, left_s)
+            ):
+                return binding.epoch
+            return NO_EPOCH
+
+        async def attempt(left_s: float) -> Any:
+            command = commands.name_unregister(name, await removable_epoch(left_s))
+            return (await once.propose(SCOPE + name, command, len(name), left_s, named))[2]
+
+        if kept:
+            kept.is_wanted = False
+            del keeper.names[name]
         try:
-            if keeper is not None:
-                epoch = await keeper.stop() or NO_EPOCH
-            command = commands.name_unregister(name, epoch)
-            _, _, answer = await self._group.once.propose(
-                SCOPE + name, command, len(name), timeout, request_id, retry
-            )
+            answer = await once.again(attempt, timeout=timeout, request_id=named, retry=retry)
+        except BaseException:
+            if kept:
+                keeper.remove_later(kept)
+            raise
         finally:
-            if keeper is not None:
-                keeper.drop_lease()
-        # Only now, so that a repeat after an error still spares the bindings of others.
-        if keeper is not None and self._keepers.get(name) is keeper:
-            del self._keepers[name]
+            if is_insisting:
+                keeper.close()
+                if self._keepers.get(name) is keeper:
+                    del self._keepers[name]
         try:
-            _, removed_epoch = results.raise_for(answer, f"unregister {name!r}")
+            return results.raise_for(answer, f"unregister {name!r}")[1] > 0
         except NotFound:  # the name has another binding
-            if keeper is None:
+            if epoch and not is_insisting:
                 raise
             return False
-        self._leased_names.pop(name, None)
-        return removed_epoch > 0
 
     async def update_meta(
         self,
@@ -293,14 +306,19 @@ class Registry:
             NotFound: The name is not registered, or the binding has another epoch than `epoch`.
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
-        check_text(name, "a name")
+        keeper, kept = self._kept(name, epoch)
+        if kept and epoch and epoch == kept.first_epoch:
+            epoch = kept.binding.epoch
         encoded = _encode_meta(meta)
         command = commands.name_update_meta(name, encoded, epoch)
         size_bytes = len(name) + len(encoded)
         _, _, answer = await self._group.once.propose(
             SCOPE + name, command, size_bytes, timeout, request_id, retry
         )
-        return name_of(Registration(*results.raise_for(answer, f"name {name!r}")[1]))
+        binding = Registration(*results.raise_for(answer, f"name {name!r}")[1])
+        if kept and keeper.owns(binding) and binding.revision > kept.binding.revision:
+            kept.binding = binding
+        return name_of(binding)
 
     async def whereis(
         self, name: str, *, level: Level = "local", timeout: float | None = None

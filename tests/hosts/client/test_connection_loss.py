@@ -166,7 +166,7 @@ async def test_a_client_that_leaves_leaves_nothing(monkeypatch: pytest.MonkeyPat
         await client.registry.register("web", 1)
         async for _ in client.registry.watch(from_revision=1):
             break
-        await until(lambda: not served())
+        await until(lambda: len(served()) == 1)  # the client watches its own name
         ends = asyncio.gather(hold(), anext(client.kv.watch()), return_exceptions=True)
         await until(lambda: "holding" in signs)
         shop.tell.note("last")

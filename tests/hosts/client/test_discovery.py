@@ -84,8 +84,9 @@ def test_the_blocking_api_keeps_and_follows_names(tmp_path):
         host.registry.keep_registered("svc/host", 1)
         with quorate.sync.connect(host.admin_address, **PATIENT) as client:
             changes = host.registry.watch("svc/")
-            client.registry.keep_registered("svc/client", 2)
-            host.registry.unregister("svc/client")
+            binding = client.registry.keep_registered("svc/client", 2)
+            assert not host.registry.unregister("svc/client")
+            host.registry.unregister("svc/client", epoch=binding.epoch)
             kinds = [changes.next(60).kind for _ in range(3)]
             assert kinds == ["registered", "removed", "registered"]
             assert client.registry.follow("svc/", type=int) == {"svc/host": 1, "svc/client": 2}

@@ -153,7 +153,8 @@ async def test_names_are_bound_once_and_found_everywhere(harness: HostCluster) -
     assert await b.registry.count("cart:", level="linearizable") == 2
     updated = await b.registry.update_meta("cart:7", {"kind": "van"}, epoch=taken.epoch)
     assert updated.meta == {"kind": "van"}
-    assert await a.registry.unregister("cart:7")
+    assert not await a.registry.unregister("cart:7")
+    assert await b.registry.unregister("cart:7")
     again = await a.registry.register("cart:7", "a")
     assert again.epoch > taken.epoch, "free at once, and never an old epoch again"
     kinds = []
@@ -162,6 +163,7 @@ async def test_names_are_bound_once_and_found_everywhere(harness: HostCluster) -
         if event.version == again.epoch and event.kind == "registered":
             break
     assert kinds == ["registered", "registered", "updated", "removed", "registered"]
+    assert await a.registry.unregister("cart:7")
 
 
 async def test_racing_registrations_on_three_hosts_have_one_winner(harness: HostCluster) -> None:
@@ -231,7 +233,10 @@ async def test_leadership_is_handed_over_and_the_status_shows_it(harness: HostCl
 
 async def test_cancelled_calls_leave_nothing_behind(harness: HostCluster) -> None:
     a, b, _ = hosts(harness)
+    await b.registry.register("c", 0)  # its keeper has a lease and a watch from now on
+    await a.kv.put("c", 0)
     tasks_before = len(asyncio.all_tasks())
+    watches = {host: host.runtime.group.subscriptions.waiting for host in (a, b)}
     for _ in range(5):
         calls = [asyncio.ensure_future(a.kv.put(f"c/{n}", n)) for n in range(50)]
         calls += [asyncio.ensure_future(a.kv.get("c/1")) for _ in range(50)]
@@ -249,5 +254,5 @@ async def test_cancelled_calls_leave_nothing_behind(harness: HostCluster) -> Non
         assert group["proposer"]["inflight_ops"] == 0  # type: ignore[index]
         assert group["reads"]["waiting"] == 0  # type: ignore[index]
         assert group["deadlines"]["waiting"] == 0  # type: ignore[index]
-        assert group["listeners"]["waiting"] == 0  # type: ignore[index]
+        assert group["listeners"]["waiting"] == watches[host]  # type: ignore[index]
     assert len(asyncio.all_tasks()) <= tasks_before + 4, "lease streams at most"

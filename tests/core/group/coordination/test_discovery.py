@@ -15,11 +15,9 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.group import mirror
 from quorate.core.group.leases import Leases
 from quorate.core.group.name_keeper import HOLDERS, NameKeeper
-from quorate.core.group.name_registry import Registry
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.watch import Watch
 from quorate.core.machine import commands
-from quorate.core.machine.machine import Machine
 from tests.hosts.agents.runs.hosts import pause
 
 
@@ -152,7 +150,7 @@ async def test_only_its_own_process_unregisters_a_kept_name_for_good(cluster, a,
     await a.registry.keep_registered("svc", "a:1")
     with pytest.raises(quorate.UsageError, match="already keeps"):
         await a.registry.keep_registered("svc", "a:2")
-    assert await b.registry.unregister("svc")
+    assert not await b.registry.unregister("svc")
     assert await a.request("names.unregister", name="other") == {"removed": False}
     await pause(0.5)
     assert await a.request("names.unregister", name="svc") == {"removed": True}
@@ -193,26 +191,6 @@ async def test_a_call_that_cannot_succeed_says_why(cluster, a, b, c):
     await cluster.restart("b")
     await pause(5)
     assert await a.registry.count(level="linearizable") == 0
-
-
-def test_plain_register_logs_only_the_names_that_it_loses(caplog):
-    @on_three
-    async def check(cluster, a, b, c):
-        await a.registry.register("theirs", 1)
-        for name in ("lost/1", "lost/2", "removed"):
-            await b.registry.register(name, 1)
-        await b.registry.register("theirs", 2, on_conflict="use_existing")
-        await b.registry.register("permanent", 1, lease=0)
-        await b.registry.unregister("removed")
-        await freeze(cluster, "b", 15)
-        await pause(3)
-        assert await value(a, "lost/1") is None
-        await cluster.stop_host("a")
-
-    caplog.clear()
-    check()
-    lines = [line for line in caplog.messages if "names are lost" in line]
-    assert len(lines) == 1 and "['lost/1', 'lost/2']" in lines[0]
 
 
 def test_a_follower_converts_values_and_reloads_after_compaction(monkeypatch):
@@ -285,42 +263,40 @@ async def test_a_repeated_unregister_spares_the_next_holder(cluster, a, b, c):
     assert (await binding(c)).epoch == epoch
 
 
-async def _never_again(keeper, what, check=NameKeeper._check_and_wait):
+async def _never_again(keeper, what, check=NameKeeper._check_and_watch):
     await (asyncio.Event().wait() if keeper._first.done() else check(keeper, what))
 
 
-async def _end_any_holder(keeper, lease):
-    await keeper._group.propose(commands.lease_revoke(lease), 16, None)
+async def remove_any_holder(keeper, name, timeout):
+    await keeper._propose(commands.name_unregister(name), timeout)
 
 
-async def _take_over_again(keeper, register=NameKeeper._register):
-    current = await keeper._group.read("linearizable", None, Machine.name, keeper._name)
-    if current and keeper._lease and current.lease != keeper._lease.id:
-        await keeper._end_if_predecessor(current.lease)
-    return await register(keeper)
+async def _take_over_again(keeper, kept, lease, bind=NameKeeper._bind):
+    await keeper.remove_predecessor(kept.binding.name, None)
+    return await bind(keeper, kept, lease)
 
 
 BUGS = [
     (Leases, "resume", _nothing, test_an_outage_leaves_the_binding_untouched),
     (
         NameKeeper,
-        "_check_and_wait",
+        "_check_and_watch",
         _never_again,
         test_a_name_returns_after_a_pause_with_its_latest_metadata,
     ),
     (
         NameKeeper,
-        "_end_if_predecessor",
+        "remove_predecessor",
         _nothing,
         test_a_restarted_host_takes_its_name_over_at_once,
     ),
     (
         NameKeeper,
-        "_end_if_predecessor",
-        _end_any_holder,
+        "remove_predecessor",
+        remove_any_holder,
         test_a_different_holder_keeps_the_name_until_it_dies,
     ),
-    (NameKeeper, "_register", _take_over_again, test_two_live_processes_with_one_identity_settle),
+    (NameKeeper, "_bind", _take_over_again, test_two_live_processes_with_one_identity_settle),
     (TaskSet, "cancel", lambda _: None, test_a_graceful_stop_releases_the_name_before_it_drains),
     (Leases, "drop", lambda *_: None, test_a_cancelled_call_leaves_nothing_behind),
 ]
@@ -333,9 +309,3 @@ def test_an_injected_bug_is_caught(monkeypatch, cls, method, bug, test):
     monkeypatch.setattr(cls, method, bug)
     with pytest.raises((AssertionError, quorate.NameTaken, pytest.fail.Exception)):
         test()
-
-
-def test_a_silent_loss_is_caught(monkeypatch, caplog):
-    monkeypatch.setattr(Registry, "_log_lost_names", lambda *_: None)
-    with pytest.raises(AssertionError):
-        test_plain_register_logs_only_the_names_that_it_loses(caplog)

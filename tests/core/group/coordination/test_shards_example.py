@@ -88,7 +88,9 @@ def test_every_shard_has_one_owner(count, usage_log):
 
 def test_registering_only_once_is_caught(monkeypatch):
     async def register_once(registry, name, value, holder):
-        await registry.register(name, value, on_conflict="replace")
+        await registry.register(
+            name, value, on_conflict="replace", lease=await registry._leases.session()
+        )
 
     monkeypatch.setattr(Registry, "keep_registered", register_once)
     with pytest.raises(AssertionError):
