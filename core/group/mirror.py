@@ -13,10 +13,10 @@ import weakref
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
-from copy import copy
-from typing import Any, Final
+from copy import copy, deepcopy
+from typing import Any, Final, NamedTuple, cast
 
-from quorate.core.codec import show_value
+from quorate.core.codec import decode_value, encode_value, show_value
 from quorate.core.errors import (
     Compacted,
     ConfigError,
@@ -38,6 +38,12 @@ PAGE_KEYS: Final = 1000
 AGAIN_S: Final = 0.5
 ReadPage = Callable[[str, int], Awaitable[Page[Any]]]
 """Takes (after, limit). Each row is a tuple that begins with a key and its value."""
+
+
+class _Encoded(NamedTuple):
+    """A list or dict. Decoding it for each reader is much faster than `deepcopy`."""
+
+    data: bytes
 
 
 class _Keeper:
@@ -123,6 +129,8 @@ class _Keeper:
                     self.values[event.key] = value
 
     def _converted(self, key: str, value: object) -> object:
+        if self.kind is None and isinstance(value, list | dict):
+            return _Encoded(encode_value(cast(object, value)))
         try:
             return value if self.kind is None else as_type(value, self.kind, key)
         except UsageError as error:  # for the readers of this key; the updates must go on
@@ -135,7 +143,7 @@ class Followed(Mapping[str, V]):
     Get one from `KV.follow` or `Registry.follow`, and read it from any thread without `await`. It
     keeps its last contents while the cluster is unreachable. Reading raises `Stopped` once the
     mapping, its host or its client is closed, and `ConfigError` until a rejected client is accepted
-    again.
+    again. Each read returns its own copy of a value.
 
     With `type`, reading a value that cannot be converted raises `WrongType` or `Unreadable` until
     its key is corrected or deleted. So do `copy`, `items` and `values`. The previous value is never
@@ -158,10 +166,14 @@ class Followed(Mapping[str, V]):
             raise copy(error)
         return self._keeper.values
 
-    def _checked(self, value: V) -> V:
-        if self._keeper.kind is not None and isinstance(value, UsageError):
+    def _own_copy(self, value: V) -> V:
+        if isinstance(value, _Encoded):
+            return decode_value(value.data)
+        if self._keeper.kind is None:
+            return value
+        if isinstance(value, UsageError):
             raise copy(value)
-        return value
+        return deepcopy(value)
 
     def copy(self) -> dict[str, V]:
         """Take a snapshot of the mapping.
@@ -171,13 +183,12 @@ class Followed(Mapping[str, V]):
         """
         with self._keeper.lock:
             values = dict(self._values())
-        for value in values.values() if self._keeper.kind else ():
-            self._checked(value)
-        return values
+        return {key: self._own_copy(value) for key, value in values.items()}
 
     def __getitem__(self, key: str) -> V:
         with self._keeper.lock:
-            return self._checked(self._values()[key])
+            value = self._values()[key]
+        return self._own_copy(value)
 
     def __contains__(self, key: object) -> bool:
         with self._keeper.lock:

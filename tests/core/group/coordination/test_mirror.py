@@ -1,6 +1,7 @@
 """Lists that return a position to resume from, and local copies that follow changes."""
 
 import asyncio
+from dataclasses import dataclass
 
 import msgspec  # tidy-ok: a Struct is the program's own type here
 import pytest
@@ -16,6 +17,27 @@ class Keeper(quorate.Agent):
         for key in "xyz":
             await self.state.put(key, 1)
         return [key async for key in self.state.keys(limit=2)], await self.state.keys(limit=2)
+
+
+@dataclass
+class Access:
+    roles: list[str]
+
+
+@on_three
+async def test_a_reader_that_changes_a_value_changes_only_its_own(cluster, a, b):
+    await a.kv.put("loaded", Access(["guest"]))
+    plain, typed = await b.kv.follow(""), await b.kv.follow("", type=Access)
+    await a.kv.put("watched", Access(["guest"]))
+    await pause(1)
+    for key in ("loaded", "watched"):
+        for mapping, roles_of in (
+            (plain, lambda one: one["roles"]),
+            (typed, lambda one: one.roles),
+        ):
+            for value in (mapping[key], mapping.get(key), mapping.copy()[key], *mapping.values()):
+                roles_of(value).append("admin")
+            assert roles_of(mapping[key]) == ["guest"]
 
 
 @on_three
