@@ -41,10 +41,13 @@ from quorate.core.machine import commands
 from quorate.core.public_api import PublicApi
 from quorate.core.tasks import end_tasks, shield
 from quorate.core.typed import D, results
+from quorate.core.typed.defaults import own_copy
 
 T = TypeVar("T")
 MaybeAwaitable: TypeAlias = "Awaitable[MaybeAwaitable[T]] | T"
 """Recursive, because mypy cannot infer `T` from an awaitable for `Awaitable[T] | T`."""
+COMPUTE_S = 60.0
+"""Seconds that a computation may take by default."""
 ENDING_S = 1.0
 """Seconds to wait for a background refresh to end when the host stops."""
 
@@ -128,10 +131,12 @@ class Cache(PublicApi):
 
         Args:
             key: The cache key, up to 440 bytes.
-            fn: A synchronous or async function without arguments that computes the value. A cached
-                value is converted to the function's return annotation.
+            fn: A synchronous or async function without arguments that computes the value. On a hit
+                and on a miss, the value comes back as from `kv.get`, and is converted to the
+                function's return annotation.
             ttl: Seconds for which the value is fresh. Defaults to the cache's setting.
-            timeout: Seconds to wait, including the computation. Defaults to the host's `timeout_s`.
+            timeout: Seconds to wait, including the computation. By default, a computation may
+                take a minute, and each call to the cluster the host's `timeout_s`.
             level: `"linearizable"`, or `"local"` to read this host's copy, which may not yet
                 reflect an invalidation on another host. Defaults to the cache's setting.
             depends_on: Up to 64 keys whose changes invalidate the value. Use `"key"` or
@@ -162,18 +167,24 @@ class Cache(PublicApi):
         reader = results.answer_reader(fn)
         if reader is not None:
             fn = results.checked(fn, reader, f"cache {self.name!r}, key {key!r:.60}")
-        work = self._get(
-            cache_options.check_key(key), fn, plan, level or self.options.level, seconds
-        )
-        deadline = asyncio.timeout(seconds)
+        cache_options.check_key(key)
+        total_s = seconds + COMPUTE_S if timeout is None else seconds
+        deadline = asyncio.timeout(total_s)
+
+        def on_compute() -> None:
+            if timeout is None and not deadline.expired():  # it may have waited for another caller
+                deadline.reschedule(asyncio.get_running_loop().time() + total_s)
+
         try:
             async with deadline:
-                value = await work
+                value = await self._get(
+                    key, fn, plan, level or self.options.level, seconds, on_compute
+                )
         except TimeoutError:
             if not deadline.expired():
                 raise  # raised by the function or the group, not by this deadline
             raise Timeout(
-                f"cache {self.name!r}: no value of {key!r} within {seconds:g} s"
+                f"cache {self.name!r}: no value of {key!r} within {total_s:g} s"
             ) from None
         if reader is not None and reader.converts:
             with suppress(ValueError):  # a plain result need not fit the annotation
@@ -207,14 +218,14 @@ class Cache(PublicApi):
         lookup = self._reader.lookup(machine, cache_options.check_key(key))
         entry = lookup.entry
         if entry is None or entry.failed or self._reader.verdict(machine, key, lookup) != "fresh":
-            return default
+            return own_copy(default)
         if await self._is_outdated(entry):
-            return default
+            return own_copy(default)
         self._index.touch(key)
         self._counts["hits"] += 1
         with suppress(codec.Malformed):  # written by another version: treat it as a miss
             return codec.decode_value(entry.value)
-        return default
+        return own_copy(default)
 
     async def invalidate(self, key: str, **change: Unpack[WriteKeywords]) -> Applied:
         """Remove a key's value, and prevent a running computation from being cached.
@@ -261,7 +272,15 @@ class Cache(PublicApi):
 
     # --- look-ups ---------------------------------------------------------------------------------
 
-    async def _get(self, key: str, fn: Compute, plan: Plan, level: str, seconds: float) -> Any:
+    async def _get(
+        self,
+        key: str,
+        fn: Compute,
+        plan: Plan,
+        level: str,
+        seconds: float,
+        on_compute: Callable[[], None],
+    ) -> Any:
         self._watcher.start()
         machine = await self._group.read_point(level, seconds)
         missed = False
@@ -297,6 +316,7 @@ class Cache(PublicApi):
             elif key in self._beginning:  # only one local caller asks the group
                 await shield(self._beginning[key])
             else:
+                on_compute()
                 done, value = await self._compute(key, fn, plan, lookup)
                 if done:
                     return value

@@ -83,7 +83,9 @@ class CacheComputations:
             if started is None or not started.held:
                 gone = True  # there is no record to release
                 self.counts["not_kept"] += is_full
-                return (True, await _call(fn)) if is_full else (False, None)
+                if not is_full:
+                    return False, None
+                return True, codec.decode_value(codec.encode_value(await _call(fn)))
             self.counts["taken_over"] += lookup.flight is not None
             try:
                 value = await self._run(fn, lease)
@@ -99,7 +101,7 @@ class CacheComputations:
             else:
                 gone = await self._land(key, started, entry)
             self.counts["computed"] += 1
-            return True, value
+            return True, codec.decode_value(entry.value)  # what a hit returns
         finally:
             if gone:
                 self.commands.live.discard(flight.id)

@@ -6,7 +6,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.group.read_modify_write import applied
 from quorate.core.typed import D
+from quorate.core.typed.defaults import own_copy
 
 ENTRIES_MAX = 1_000_000
 
@@ -49,7 +51,7 @@ class LocalLayer:
         Returns:
             The stored object, or `default`.
         """
-        return self._values.get(key, default)
+        return self._values[key] if key in self._values else own_copy(default)
 
     def update(self, key: str, fn: Callable[[Any], Any], default: Any = None) -> Any:
         """Replace a value with the result of a function.
@@ -61,8 +63,11 @@ class LocalLayer:
 
         Returns:
             The new value.
+
+        Raises:
+            UsageError: `fn` has returned None.
         """
-        value = fn(self._values.get(key, default))
+        value = applied(fn, self.get(key, default), None, f"key {key!r}")
         self.put(key, value)
         return value
 

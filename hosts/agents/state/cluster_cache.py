@@ -53,7 +53,7 @@ class AgentCache:
             key: The cache key.
             fn: A plain or async function without arguments. It must not write the agent's state,
                 because its result may be served to other turns.
-            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
+            timeout: Seconds to wait, as for `Cache.get_or_compute`.
             level: The consistency level of the read, as for `Cache.get_or_compute`.
             depends_on: Changes to these invalidate the value. A string is a key of the agent's
                 state. The dependencies of a host's cache are accepted too.

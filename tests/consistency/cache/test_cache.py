@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 
 import pytest
 
@@ -35,6 +36,41 @@ async def test_a_value_that_was_handed_out_can_be_changed_without_harm(
     first["list"].append(2)
     assert await a.get("k") == {"list": [1]}
     assert await b.get("k") == {"list": [1]}
+
+
+@dataclass
+class Price:
+    cents: int
+
+
+def load_price() -> Price:
+    return Price(450)
+
+
+async def test_a_miss_returns_what_a_hit_returns(cluster: CacheHosts, /) -> None:
+    a, b, _ = cluster.open()
+    cases = [
+        (load_price, Price(450)),
+        (lambda: [load_price()], [{"cents": 450}]),
+        (lambda: {"pair": (1, bytearray(1))}, {"pair": [1, bytes(1)]}),
+    ]
+    for key, (function, expected) in enumerate(cases):
+        values = [await cache.get_or_compute(str(key), function) for cache in (a, a, b)]
+        assert [*map(repr, values)] == [repr(expected)] * 3
+
+
+async def test_a_computation_may_take_a_minute_also_after_a_takeover(
+    cluster: CacheHosts, /
+) -> None:
+    a, b, _ = cluster.open()
+    first = begin(a.get_or_compute("k", lambda: asyncio.sleep(59, "first")))
+    await asyncio.sleep(1)
+    second = begin(b.get_or_compute("k", lambda: asyncio.sleep(59, "second")))
+    await asyncio.sleep(30)
+    first.cancel()
+    assert await second == await a.get("k") == "second"
+    with pytest.raises(Timeout):
+        await a.get_or_compute("endless", asyncio.Event().wait)
 
 
 async def test_a_plain_function_will_do(cluster: CacheHosts, /) -> None:
