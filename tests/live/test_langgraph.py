@@ -76,7 +76,7 @@ def test_a_plain_node_uses_a_store_that_was_made_without_a_loop(three_hosts, tmp
 def test_a_step_through_a_blocking_client_is_one_entry(three_hosts, monkeypatch):
     monkeypatch.setattr(pending_writes, "WAIT_S", 10)  # the count must not depend on the load
     with quorate.sync.connect(three_hosts.address, **three_hosts.options) as cluster:
-        graph = chain(*[lambda state: {"log": [1]}] * 40).compile(QuorateSaver(cluster, keep=None))
+        graph = chain(*[lambda state: {"log": [1]}] * 40).compile(QuorateSaver(cluster))
         before = cluster.kv.range("").result().cursor
         graph.invoke({"log": []}, thread("counted"), durability="sync")
         assert 40 <= cluster.kv.range("").result().cursor - before <= 44

@@ -43,7 +43,6 @@ from quorate.hosts.adapters.langgraph.checkpoints import (
 )
 from quorate.hosts.adapters.langgraph.kv_port import KvPort
 
-KEEP_CHECKPOINTS: Final = 100
 SWEEP_EVERY_CHECKPOINTS: Final = 50
 STRING_VERSION: Final = re.compile(r"\d{32}")
 """Starts a channel version of LangGraph's own savers. Only this counter decides the order."""
@@ -82,7 +81,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         cluster: A host or a client, from `quorate` or `quorate.sync`.
         namespace: The `kv` namespace that holds the threads.
         keep: How many of the newest checkpoints to keep for each thread and subgraph. Older ones
-            are deleted in batches. None keeps all of them.
+            are deleted in batches. By default, all are kept.
         ttl: Seconds after its last write at which a thread expires. By default, never.
         serde: The serializer. Defaults to LangGraph's.
 
@@ -100,7 +99,7 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         cluster: quorate.Client | quorate.sync.Client,
         *,
         namespace: str = "langgraph",
-        keep: int | None = KEEP_CHECKPOINTS,
+        keep: int | None = None,
         ttl: float | None = None,
         serde: SerializerProtocol | None = None,
     ) -> None:

@@ -48,7 +48,7 @@ async def test_a_conversation_of_400_kb_is_sent_and_stored_about_once(host, monk
         return {"messages": [AIMessage(rng.randbytes(2000).hex())]}
 
     intercept(monkeypatch, measure)
-    graph = chain(answer, state=MessagesState).compile(checkpointer=QuorateSaver(host))
+    graph = chain(answer, state=MessagesState).compile(QuorateSaver(host, keep=100))
     for _ in range(50):
         await graph.ainvoke({"messages": [HumanMessage(rng.randbytes(2000).hex())]}, thread())
     messages = (await graph.aget_state(thread())).values["messages"]
@@ -60,6 +60,13 @@ async def test_a_conversation_of_400_kb_is_sent_and_stored_about_once(host, monk
     await check_no_chunk_is_lost_or_leaked(host)
 
 
+async def test_every_checkpoint_is_kept_by_default(host):
+    saver, config = QuorateSaver(host), thread()
+    for _ in range(160):
+        config = await save(saver, config, {})
+    assert len(await history(saver, thread())) == 160
+
+
 async def test_each_call_takes_one_round_trip(host, monkeypatch):
     calls = []
 
@@ -68,7 +75,7 @@ async def test_each_call_takes_one_round_trip(host, monkeypatch):
         return await call()
 
     intercept(monkeypatch, count)
-    saver, config = QuorateSaver(host, keep=None), thread()
+    saver, config = QuorateSaver(host), thread()
     for version in range(5):
         config = await save(saver, config, {"n": version}, version)
         await saver.aput_writes(config, [("n", 1), ("m", 2)], "task")
@@ -79,7 +86,7 @@ async def test_each_call_takes_one_round_trip(host, monkeypatch):
 async def test_a_wide_checkpoint_appears_atomically(host, monkeypatch):
     values = {f"channel{number}": f"{number:04}" * 300 for number in range(300)}
     seen = []
-    saver = QuorateSaver(host, keep=None)
+    saver = QuorateSaver(host)
 
     async def look(call, method, args):
         if method == "txn":
@@ -245,7 +252,7 @@ async def test_retention_keeps_an_interrupted_subgraph_and_drops_finished_ones(h
 @pytest.mark.parametrize("event", ["fork", "crash"])
 async def test_a_trim_survives_a_fork_or_a_crash_at_any_moment(host, monkeypatch, moment, event):
     old, calls, forks = {"text": "old" * 400}, [], []
-    saver = QuorateSaver(host, keep=None)
+    saver = QuorateSaver(host)
     first = await save(saver, thread(), old)
     await save(saver, first, {"text": "new" * 400}, 2)
     await saver.aget_tuple(first)

@@ -107,7 +107,7 @@ async def compare(host, seed, turns=14):
     for turn in range(turns):
         if turn == copied_at:
             old, ours = ours.checkpointer, builder.compile(QuorateSaver(host, keep=keep))
-            await migrate(old, QuorateSaver(host, keep=None))
+            await migrate(old, QuorateSaver(host))
         elif turn > copied_at and rng.random() < 0.1:
             await ours.checkpointer.aprune(["t"])
 
@@ -177,7 +177,7 @@ async def test_injected_bugs_are_found(host, monkeypatch, bug):
 
 @pytest.mark.parametrize("is_marked", [True, False])
 async def test_a_deleted_subgraph_state_raises_in_any_saver_and_in_a_copy(host, is_marked):
-    writer, reader = QuorateSaver(host, keep=1), QuorateSaver(host, keep=None)
+    writer, reader = QuorateSaver(host, keep=1), QuorateSaver(host)
     roots, inner = [thread()], thread(checkpoint_ns="sub")
     for number in range(20):
         roots.append(await save(writer, roots[-1], {}))
@@ -195,7 +195,7 @@ async def test_a_deleted_subgraph_state_raises_in_any_saver_and_in_a_copy(host, 
 
 
 async def test_deleting_a_run_keeps_the_gap_after_it(host):
-    writer, root, inner = QuorateSaver(host, keep=None), thread(), [thread(checkpoint_ns="sub")]
+    writer, root, inner = QuorateSaver(host), thread(), [thread(checkpoint_ns="sub")]
     for run_id, size in (("first", 1), ("second", 1), ("third", 4)):
         root = await save(writer, root, {}, run_id=run_id)
         parents = {"": root["configurable"]["checkpoint_id"]}

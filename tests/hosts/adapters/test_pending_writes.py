@@ -27,7 +27,7 @@ def calls_per_step(run, monkeypatch, **config):
         return await call()
 
     async def scenario(host):
-        graph = chain(*map(says, range(STEPS))).compile(QuorateSaver(host, keep=None))
+        graph = chain(*map(says, range(STEPS))).compile(QuorateSaver(host))
         await graph.ainvoke({"log": []}, thread() | config, durability="sync")
         writes = sum(method != "range" for method in calls)
         steps = [one async for one in graph.aget_state_history(thread())][1:-1]
