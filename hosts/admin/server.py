@@ -1,7 +1,7 @@
 """The admin HTTP server of one host, which serves the operations of all resources.
 
-The server refuses to listen beyond loopback without a token. `close` ends open watches first, so
-that the host stops promptly. Call `drain` before it to let requests finish.
+The server refuses to listen beyond loopback without a token and TLS. `close` ends open watches
+first, so that the host stops promptly. Call `drain` before it to let requests finish.
 """
 
 from __future__ import annotations
@@ -188,7 +188,7 @@ async def start_server(host: Host, address: str) -> AdminServer:
 
     Raises:
         ConfigError: The address or the TLS files cannot be used, or the address is beyond loopback
-            and there is no token.
+            and lacks a token or TLS.
     """
     name, number = split_address(address)
     settings, files = host.settings, host.settings.admin_tls
@@ -198,6 +198,12 @@ async def start_server(host: Host, address: str) -> AdminServer:
         raise ConfigError(
             f"admin address {address!r} is not a loopback address and there is no token: "
             "give one (--admin-token-file), or listen on 127.0.0.1"
+        )
+    if files is None and not settings.admin_tls_proxy and not is_loopback(name):
+        raise ConfigError(
+            f"admin address {address!r} is not a loopback address, so anyone on the network could "
+            "read its tokens from plain HTTP: give it a certificate (--admin-tls-cert, "
+            "--admin-tls-key), or set admin_tls_proxy (--admin-tls-proxy) if a proxy provides TLS"
         )
     tls = None if files is None else ServerTls(cert=files.certificate, key=files.key)
     certificates = None if tls is None else Certificates(tls, host_id="", clock=SystemClock())
@@ -226,10 +232,4 @@ async def start_server(host: Host, address: str) -> AdminServer:
     listener = Listener(socks, app[CLIENT_CONNECTIONS], make, app[TRACE].turned_away, context)
     taken, number = socks[0].getsockname()[:2]
     shown = join(taken, number) if certificates is None else f"https://{join(name, number)}"
-    if certificates is None and not is_loopback(taken):
-        log.warning(
-            "the admin API at %s speaks plain HTTP: anyone on the network can read its "
-            "token; give it a certificate (--admin-tls-cert, --admin-tls-key)",
-            shown,
-        )
     return AdminServer(host, runner, app, listener, shown, certificates, tokens)

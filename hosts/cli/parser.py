@@ -296,6 +296,11 @@ def _host(commands: Subparsers) -> None:
         help="log level of quorate and of the packages of --agents (default: info)",
     )
     host.add_argument(
+        "--admin-tls-proxy",
+        action="store_true",
+        help="allow plain HTTP beyond loopback, because a proxy provides TLS",
+    )
+    host.add_argument(
         "--audit-data-writes",
         action="store_true",
         help="record ordinary writes in the audit log, beside administrative changes",

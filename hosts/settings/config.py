@@ -94,6 +94,8 @@ class Settings(PublicApi):
             token. Each line has a token and an optional name. The host reloads a changed file.
         admin_tls: The certificate and key of the admin API. If they are set, the API serves only
             HTTPS.
+        admin_tls_proxy: Whether a proxy provides TLS for the admin API, which may then serve plain
+            HTTP beyond loopback.
         admin_connections_max: The maximum number of open connections to the admin API,
             authenticated or not. The API also uses at most two fifths of the process's file
             descriptor limit.
@@ -162,6 +164,7 @@ class Settings(PublicApi):
     admin_tokens: Mapping[str, str] = field(default_factory=dict[str, str], repr=False)
     admin_token_files: Mapping[str, str] = field(default_factory=dict[str, str], repr=False)
     admin_tls: TlsFiles | None = None
+    admin_tls_proxy: bool = False
     admin_connections_max: int = 1024
     audit_data_writes: bool = False
 

@@ -32,6 +32,7 @@ class HostSettings(TypedDict, total=False):
     admin_tokens: Mapping[str, str]
     admin_token_files: Mapping[str, str]
     admin_tls: TlsFiles | Mapping[str, str] | None
+    admin_tls_proxy: bool
     admin_connections_max: int
     audit_data_writes: bool
     standstill_max_s: float

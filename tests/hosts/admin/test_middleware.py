@@ -42,6 +42,13 @@ def test_beyond_loopback_there_is_no_server_without_a_token() -> None:
         asyncio.run(start(admin_token="short"))
 
 
+def test_beyond_loopback_tokens_need_tls_or_a_proxy(monkeypatch) -> None:
+    monkeypatch.setattr("quorate.hosts.admin.server.is_loopback", lambda _: False)
+    with pytest.raises(ConfigError, match=r"plain HTTP.*--admin-tls-cert.*--admin-tls-proxy"):
+        asyncio.run(start(admin_token=TOKEN))
+    asyncio.run(start(admin_token=TOKEN, admin_tls_proxy=True))
+
+
 def test_a_bad_address_says_what_it_should_look_like() -> None:
     for address in ("7501", "127.0.0.1", "127.0.0.1:x", "127.0.0.1:99999", ":7501"):
         with pytest.raises(ConfigError, match="host:port"):
