@@ -95,7 +95,7 @@ def perform(
     stores: dict[str, quorate.Store] = {}
 
     async def open_store(host: quorate.Host) -> None:
-        stores[host.id] = host.store(STORE)
+        stores[host.id] = host.store(STORE, consistency="eventual")
 
     async def call(host: quorate.Host, caller: int) -> None:
         if operation == "step":

@@ -62,7 +62,7 @@ def measured(what: str) -> Generator[None]:
 async def fill(cluster: Cluster, megabytes: int) -> None:
     """Write half of the data to the Raft group and half to a store."""
     host = await cluster.leader()
-    store, rng = host.store("bench"), fresh_random()
+    store, rng = host.store("bench", consistency="eventual"), fresh_random()
     pairs = megabytes * 1_000_000 // VALUE_BYTES // 2
 
     async def write(writer: int) -> None:

@@ -44,7 +44,7 @@ class GrowthCommands(StoreCommands, AgentHostCommands):
 
     async def prepare(self, command: Command) -> None:
         """Define the store and start the agents that will be called."""
-        self.grown = self.host.store(STORE)
+        self.grown = self.host.store(STORE, consistency="eventual")
         await self.grown.put("first", 0)
         if command["agents"]:
             names = await self.make({"prefix": "echo", "count": ASKED})

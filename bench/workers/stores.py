@@ -1,6 +1,6 @@
 """Benchmark commands that generate load on a host's stores.
 
-Loads use the public API, `host.store(name)`, with its defaults. Setup and inspection commands use
+Loads use the public API, with `eventual` as the default level. Setup and inspection commands use
 internals. For example, `load_states` gives states directly to the replica to avoid a million
 writes, and `positions` and `wait_covers` read replication progress, which is not public.
 """
@@ -57,9 +57,9 @@ class StoreCommands(HostCommands):
         Each host shuffles the full key list differently for loads that use all keys.
         """
         host, replicas = self.host, command.get("replicas")
-        self.store = host.store(STORE, replicas=replicas)
-        self.counters = host.store(COUNTERS, replicas=replicas)
-        self.probes = host.store(PROBES)
+        self.store = host.store(STORE, replicas=replicas, consistency="eventual")
+        self.counters = host.store(COUNTERS, replicas=replicas, consistency="eventual")
+        self.probes = host.store(PROBES, consistency="eventual")
         self.keys = [key_of(n) for n in range(command["keys"])]
         self.value = os.urandom(command["value_bytes"])
         await self.counters.pn_counter("first").increment(timeout=OPEN_TIMEOUT_S)

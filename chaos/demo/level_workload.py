@@ -26,7 +26,7 @@ class LevelWorkload(Workload):
 
     async def open(self, client: Client) -> None:
         """Open the store and the session. Call this first, on every host."""
-        self._store = client.host.store(STORE, resolver="lww")
+        self._store = client.host.store(STORE, resolver="lww", consistency="eventual")
         self._likes = self._store.pn_counter(COUNTER)
         self._session = client.host.session()
         await self._session.ready()

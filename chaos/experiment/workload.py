@@ -67,7 +67,7 @@ class MixWorkload(Workload):
 
     async def setup(self, client: Client) -> None:
         for name in self._stores:
-            store = client.host.store(name, replicas=self._replicas[name])
+            store = client.host.store(name, replicas=self._replicas[name], consistency="eventual")
             await store.get("setup", timeout=SETUP_S)
 
     def clients_of(self, host: str, count: int, rate: float) -> list[tuple[Invoke, float]]:
@@ -111,7 +111,10 @@ class MixWorkload(Workload):
     async def final_reads(self, client: Client) -> None:
         """Record every store in pages. An empty page shows that nothing was left out."""
         for name in self._stores:
-            store, after = client.host.store(name, replicas=self._replicas[name]), ""
+            store, after = (
+                client.host.store(name, replicas=self._replicas[name], consistency="eventual"),
+                "",
+            )
             options: dict[str, Any] = {"timeout": FINAL_S, "on_partition": "pause"}
             options["level"] = "linearizable" if name == "strong" else bounded(ms=FINAL_BOUND_MS)
             while True:
@@ -164,7 +167,7 @@ def workload_for(
 
 
 def _store(operation: Operation, client: Client) -> Store[Any]:
-    return client.host.store(operation.store, replicas=operation.replicas)
+    return client.host.store(operation.store, replicas=operation.replicas, consistency="eventual")
 
 
 def _shared_key(operation: Operation, client: Client, ago_s: float = 0.0) -> str:

@@ -72,7 +72,10 @@ class RemovingWorkload(Workload):
 
     async def invoke(self, client: Client) -> None:
         key = f"tags/{client.rng.randrange(KEYS)}"
-        tags, rng = client.host.store(STORE).or_set(key), client.rng.random()
+        tags, rng = (
+            client.host.store(STORE, consistency="eventual").or_set(key),
+            client.rng.random(),
+        )
         if rng < 0.3:
             element = client.unique()
             async with client.op("add", key, element, level="crdt") as op:
@@ -93,7 +96,9 @@ class RemovingWorkload(Workload):
             key = f"tags/{number}"
             async with client.op("final", key, level="local") as op:
                 found = (
-                    await client.host.store(STORE).or_set(key).value(level="local", timeout=CALL_S)
+                    await client.host.store(STORE, consistency="eventual")
+                    .or_set(key)
+                    .value(level="local", timeout=CALL_S)
                 )
                 op.ok(sorted(found or ()))
 

@@ -78,7 +78,7 @@ async def come_and_go(host: Host, number: int, size: int) -> None:
     """Create and delete `size` keys of each kind, and half as many agents, on one host."""
     keys = [f"{host.id}/{number}/{at}" for at in range(size)]
     names = [f"visitor:{key}" for key in keys[::2]]
-    store, kv = host.store("visitors"), host.kv
+    store, kv = host.store("visitors", consistency="eventual"), host.kv
     await asyncio.gather(*(put(key, "x" * 100) for put in (store.put, kv.put) for key in keys))
     tags = store.or_set(f"tags {host.id} {number}")
     await tags.add("new")

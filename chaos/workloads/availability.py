@@ -50,9 +50,9 @@ class AvailabilityWorkload(Workload):
                 await host.kv.put(key, value, timeout=DEADLINE_S)
                 op.ok()
             elif read:
-                op.ok(await host.store(STORE).get(key, timeout=DEADLINE_S))
+                op.ok(await host.store(STORE, consistency="eventual").get(key, timeout=DEADLINE_S))
             else:
-                await host.store(STORE).put(key, value, timeout=DEADLINE_S)
+                await host.store(STORE, consistency="eventual").put(key, value, timeout=DEADLINE_S)
                 op.ok()
 
     async def final_reads(self, client: Client) -> None:
@@ -62,7 +62,9 @@ class AvailabilityWorkload(Workload):
                 if level == "strong":
                     await client.host.kv.put(key, value, timeout=DEADLINE_S)
                 else:
-                    await client.host.store(STORE).put(key, value, timeout=DEADLINE_S)
+                    await client.host.store(STORE, consistency="eventual").put(
+                        key, value, timeout=DEADLINE_S
+                    )
                 op.ok()
 
     def check(self, history: History) -> Verdict:

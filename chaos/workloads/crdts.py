@@ -38,7 +38,10 @@ class CrdtsWorkload(Workload):
             await self._value(client, f"value/{number}")
 
     async def _tags(self, client: Client, key: str) -> None:
-        tags, rng = client.host.store(STORE).or_set(key), client.rng.random()
+        tags, rng = (
+            client.host.store(STORE, consistency="eventual").or_set(key),
+            client.rng.random(),
+        )
         if rng < 0.5:
             element = client.unique()
             async with client.op("add", key, element, level="crdt") as op:
@@ -56,7 +59,10 @@ class CrdtsWorkload(Workload):
                 op.ok()
 
     async def _likes(self, client: Client, key: str) -> None:
-        likes, by = client.host.store(STORE).pn_counter(key), client.rng.randint(1, 9)
+        likes, by = (
+            client.host.store(STORE, consistency="eventual").pn_counter(key),
+            client.rng.randint(1, 9),
+        )
         up = client.rng.random() < 0.6
         async with client.op("increment" if up else "decrement", key, by, level="crdt") as op:
             await (likes.increment if up else likes.decrement)(by, timeout=CALL_S)
@@ -65,17 +71,21 @@ class CrdtsWorkload(Workload):
     async def _lines(self, client: Client, key: str) -> None:
         item = client.unique()
         async with client.op("append", key, item, level="crdt") as op:
-            await client.host.store(STORE).sequence(key).append(item, timeout=CALL_S)
+            await (
+                client.host.store(STORE, consistency="eventual")
+                .sequence(key)
+                .append(item, timeout=CALL_S)
+            )
             op.ok()
 
     async def _value(self, client: Client, key: str) -> None:
         value = client.unique()
         async with client.op("write", key, value, level="eventual") as op:
-            await client.host.store(STORE).put(key, value, timeout=CALL_S)
+            await client.host.store(STORE, consistency="eventual").put(key, value, timeout=CALL_S)
             op.ok()
 
     async def final_reads(self, client: Client) -> None:
-        store = client.host.store(STORE)
+        store = client.host.store(STORE, consistency="eventual")
         for number in range(KEYS):
             for key, read in (
                 (f"tags/{number}", store.or_set(f"tags/{number}").value),

@@ -30,7 +30,10 @@ class MixedWorkload(Workload):
     )
 
     async def invoke(self, client: Client) -> None:
-        store, key = client.host.store(STORE), f"m/{client.rng.randrange(KEYS)}"
+        store, key = (
+            client.host.store(STORE, consistency="eventual"),
+            f"m/{client.rng.randrange(KEYS)}",
+        )
         strong, read = client.rng.random() < 0.5, client.rng.random() < 0.5
         if read:
             level = "linearizable" if strong else "local"
@@ -46,7 +49,7 @@ class MixedWorkload(Workload):
     async def final_reads(self, client: Client) -> None:
         for number in range(KEYS):
             async with client.op("final", f"m/{number}", level="local") as op:
-                found = await client.host.store(STORE).get(
+                found = await client.host.store(STORE, consistency="eventual").get(
                     f"m/{number}", level="local", timeout=CALL_S
                 )
                 op.ok(found)

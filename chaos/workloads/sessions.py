@@ -54,7 +54,7 @@ class SessionsWorkload(Workload):
             await client.resource.give(SHELF, {**found, "token": session.token.hex()})
 
     async def _once(self, client: Client, session: Any, name: str, key: str) -> None:
-        tags = client.host.store(STORE).g_set(key)
+        tags = client.host.store(STORE, consistency="eventual").g_set(key)
         if client.rng.random() < 0.4:
             element = client.unique()
             async with client.op("add", key, element, session=name, level="session") as op:
@@ -65,7 +65,7 @@ class SessionsWorkload(Workload):
                 op.ok(sorted(await tags.value(session=session, level="session", timeout=CALL_S)))
 
     async def final_reads(self, client: Client) -> None:
-        store = client.host.store(STORE)
+        store = client.host.store(STORE, consistency="eventual")
         for number in range(KEYS):
             key = f"s/{number}"
             async with client.op("final", key, level="local") as op:

@@ -32,7 +32,7 @@ class StalenessWorkload(Workload):
     promise: ClassVar[str] = "a bounded read is within its bound, is marked degraded, or fails"
 
     async def invoke(self, client: Client) -> None:
-        store = client.host.store(STORE)
+        store = client.host.store(STORE, consistency="eventual")
         if client.rng.random() < 0.4:
             key, number = f"st/{client.id}", client.number()
             async with client.op("write", key, number, session=client.id, level="eventual") as op:

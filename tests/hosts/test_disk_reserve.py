@@ -58,7 +58,7 @@ class Notes(quorate.Agent):
 @on_three_hosts
 async def test_every_kind_of_new_data_is_refused_and_deletes_work(cluster, beside):
     host = cluster.hosts["a"]
-    store, notes = host.store("s"), host.agents.get(Notes, "n")
+    store, notes = host.store("s", consistency="eventual"), host.agents.get(Notes, "n")
     members = store.or_set("set")
     writes = [
         lambda key: host.kv.put(key, 1),

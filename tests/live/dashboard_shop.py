@@ -57,7 +57,7 @@ class Shop(quorate.Cluster):
         till = await a.agents.start(Till, "till:1", hints={"host": "a"}, retry=AGAIN)
         for _ in range(4):
             till.tell.pay()
-        await a.store("prices").put("tea", 3, wait_for=3, retry=AGAIN)
+        await a.store("prices", consistency="eventual").put("tea", 3, wait_for=3, retry=AGAIN)
         await a.topic("orders").publish("new", 1, consistency="strong", retry=AGAIN)
         labels = a.queue("labels", retry=1)
         await labels.put({"to": "Ann"}, retry=AGAIN)

@@ -28,7 +28,7 @@ class Counter(Agent):
 class ShopHost(Host):
     async def start(self) -> None:
         await super().start()
-        self.store("carts")
+        self.store("carts", consistency="eventual")
         self.agents.register("tests.live.shop:Counter")
 
 

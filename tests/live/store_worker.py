@@ -30,7 +30,7 @@ class Worker:
     def __init__(self, host: Host, run: int) -> None:
         self.host = host
         self.run = run
-        self.store = host.store(STORE, replicas=3)
+        self.store = host.store(STORE, replicas=3, consistency="eventual")
         self.loading = False
 
     async def writer(self, number: int) -> None:

@@ -80,7 +80,9 @@ async def read_all(host, *, may_fail):
         with suppress(*([QuorateError] if may_fail else [])):
             assert await host.kv.get(key) == value
         with suppress(*([QuorateError] if may_fail else [])):
-            assert await host.store("things").get(key, level="local") == value
+            assert (
+                await host.store("things", consistency="eventual").get(key, level="local") == value
+            )
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
@@ -108,7 +110,7 @@ async def test_seeded_damage_gives_no_wrong_answer_and_loses_nothing(
         a, c = cluster.hosts["a"], cluster.hosts["c"]
         await a.agents.get(Note, "note").write("kept")
         await fill(cluster)
-        store = c.store("things")
+        store = c.store("things", consistency="eventual")
         await asyncio.gather(*(store.put(key, value, wait_for=3) for key, value in VALUES.items()))
         await store.put("last", 1, wait_for=3)
         await a.kv.put("last", 1)
@@ -193,7 +195,7 @@ async def test_a_sole_voter_does_not_report_an_agents_damaged_state_as_missing(t
         host = cluster.hosts["a"]
         host.agents.register(Note)
         await host.agents.get(Note, "note").write("the agent's text")
-        await host.store("things").put("key", 1)
+        await host.store("things", consistency="eventual").put("key", 1)
         await cluster.stop_host("a")
         damage(tmp_path / "a", "stores/state/data.mdb", "the agent's text")
         host = await cluster.restart("a")
@@ -201,7 +203,7 @@ async def test_a_sole_voter_does_not_report_an_agents_damaged_state_as_missing(t
         await host.ready(30)
         with pytest.raises(QuorateError):
             await host.agents.get(Note, "note").options(timeout=2).read()
-        assert await host.store("things").get("key") == 1
+        assert await host.store("things", consistency="eventual").get("key") == 1
         assert host.state == "running"
 
 
@@ -252,7 +254,7 @@ async def test_healthy_hosts_survive_the_check_under_writes_compaction_and_kills
         host = cluster.hosts["a"]
         for round_ in range(4):
             await fill(cluster)
-            store = host.store("things")
+            store = host.store("things", consistency="eventual")
             await asyncio.gather(*(store.put(key, "x" * 3000 * round_) for key in VALUES))
             for member in cluster.hosts.values():
                 assert member.runtime.disk.damage() is None

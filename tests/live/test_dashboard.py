@@ -87,7 +87,7 @@ async def links_are_cut_and_heal(reader, cluster):
     await cluster.links.partition(["c"])
     await reader.sees("h1", "host c is down or cut off")
     for host, price in (("a", 4), ("c", 5)):
-        await cluster.hosts[host].store("prices").put("tea", price)
+        await cluster.hosts[host].store("prices", consistency="eventual").put("tea", price)
     await reader.presses("nav a", "Disk")
     await reader.sees("#disk-contents", "Live data")
     await reader.sees("#disk-files", "state")
@@ -101,7 +101,12 @@ async def links_are_cut_and_heal(reader, cluster):
     await reader.looks("healed")
     await reader.presses("nav a", "Stores")
     await reader.sees("#stores", "prices")
-    met = [one async for one in cluster.hosts["a"].store("prices").conflicts(follow=False)]
+    met = [
+        one
+        async for one in cluster.hosts["a"]
+        .store("prices", consistency="eventual")
+        .conflicts(follow=False)
+    ]
     if met:  # unless b had resolved it before a heard of it
         await reader.presses("#stores tr:has-text('prices') a", "")
         await reader.sees("#conflicts", "tea")

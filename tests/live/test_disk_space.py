@@ -69,7 +69,7 @@ def test_a_host_trusts_its_rewritten_logs_after_a_crash(tmp_path, monkeypatch, c
     async def scenario():
         async with Cluster.local(1, folder=tmp_path, timeout_s=60, **FAST) as cluster:
             host = cluster.hosts["a"]
-            await host.store("carts").put("ann", 1, consistency="eventual")
+            await host.store("carts", consistency="eventual").put("ann", 1, consistency="eventual")
             marks = (
                 host.runtime.folder._rollback_detector.mark,
                 host.runtime.stores.parts.folder.mark,
@@ -78,7 +78,7 @@ def test_a_host_trusts_its_rewritten_logs_after_a_crash(tmp_path, monkeypatch, c
             await cluster.kill(host)
             host = await cluster.restart("a")
             await host.ready(60)
-            assert await host.store("carts").get("ann", level="local") == 1
+            assert await host.store("carts", consistency="eventual").get("ann", level="local") == 1
             assert (
                 host.runtime.folder._rollback_detector.mark,
                 host.runtime.stores.parts.folder.mark,
@@ -164,7 +164,9 @@ def test_usage_names_the_owners_and_adds_up(monkeypatch):
 
     async def scenario(host, http, base):
         await host.kv.put("photo", bytes(400_000))
-        await host.store("carts").put("ann", bytes(200_000), consistency="strong")
+        await host.store("carts", consistency="eventual").put(
+            "ann", bytes(200_000), consistency="strong"
+        )
         await host.queue("mail").put(bytes(100_000))
         await asyncio.gather(*(host.kv.namespace(f"n{n}").put("k", n) for n in range(100)))
         disk = await (await http.get(f"{base}/v1/disk")).json()

@@ -70,7 +70,10 @@ def test_a_backup_has_no_deleted_values(tmp_path):
             await host.kv.put("large", "secret-large " * 200_000)
             await host.kv.delete_prefix("")
             count = await host.kv.increment("count", request_id="i")
-            store, dropped = host.store("kept"), host.store("dropped")
+            store, dropped = (
+                host.store("kept", consistency="eventual"),
+                host.store("dropped", consistency="eventual"),
+            )
             await store.put("hidden", "secret-hidden")
             await store.update("hidden", lambda _: "secret-conflict", consistency="strong")
             await store.delete("hidden", consistency="strong")
@@ -90,7 +93,7 @@ def test_a_backup_has_no_deleted_values(tmp_path):
             assert host.statistics()["last_backup_timestamp_s"] > 0
         async with restore(tmp_path)() as host:
             await host.ready(30)
-            assert await host.store("dropped").keys() == ["new"]
+            assert await host.store("dropped", consistency="eventual").keys() == ["new"]
             assert await host.kv.increment("count", request_id="i") == count
             await host.kv.update("key", lambda _: "again", request_id="u")
             assert await host.kv.get("key") is None
@@ -126,16 +129,22 @@ def test_a_restore_keeps_results_unless_their_data_was_deleted(tmp_path):
             await host.registry.unregister("gone")
             for key in ("gone", "balance"):
                 await host.kv.put(key, "later")
-            await host.store("s").put("k", "value", consistency="strong")
-            await host.store("s").delete("k")
-            assert await host.store("s").get("k", level="linearizable") == "value"
+            await host.store("s", consistency="eventual").put("k", "value", consistency="strong")
+            await host.store("s", consistency="eventual").delete("k")
+            assert (
+                await host.store("s", consistency="eventual").get("k", level="linearizable")
+                == "value"
+            )
             await host.backup(tmp_path / "backup")
         assert b"secret-" not in (tmp_path / "backup").read_bytes()
         async with restore(tmp_path)() as host:
             await host.ready(30)
             assert await requests(host) == results
             assert await host.kv.get("balance") == "later"
-            assert await host.store("s").get("k", level="linearizable") == "value"
+            assert (
+                await host.store("s", consistency="eventual").get("k", level="linearizable")
+                == "value"
+            )
             with pytest.raises(quorate.UsageError, match="before a restore") as raised:
                 await swap(host, "gone")
             assert raised.value.outcome == "applied"

@@ -29,7 +29,7 @@ async def test_old_hosts_and_restored_ones_never_mix(tmp_path: Path) -> None:
 
     async with Cluster.local(3, folder=tmp_path / "old", **FAST) as old:
         a, b, c = old.hosts.values()
-        await a.store("carts").put("ann", "old", wait_for=3)
+        await a.store("carts", consistency="eventual").put("ann", "old", wait_for=3)
         await a.backup(tmp_path / "all.backup")
         await old.kill(a)
         await old.kill(c)
@@ -43,11 +43,11 @@ async def test_old_hosts_and_restored_ones_never_mix(tmp_path: Path) -> None:
                 await host.ready(120)
             await refuse_each_other(b, new)
             await new[0].kv.put("only", "new")
-            await new[0].store("carts").put("ann", "new", wait_for=2)
-            await b.store("carts").put("bob", "old")
+            await new[0].store("carts", consistency="eventual").put("ann", "new", wait_for=2)
+            await b.store("carts", consistency="eventual").put("bob", "old")
             await asyncio.sleep(1)
-            assert await b.store("carts").get("ann") == "old"
-            assert await new[0].store("carts").get("bob") is None
+            assert await b.store("carts", consistency="eventual").get("ann") == "old"
+            assert await new[0].store("carts", consistency="eventual").get("bob") is None
             assert await b.kv.get("only", level="local") is None
         finally:
             for host in new:

@@ -65,7 +65,7 @@ def test_hosts_of_both_versions_show_the_same(tmp_path: Path) -> None:
 async def write_traced(host: Host) -> None:
     """Write an event and make calls with a trace context."""
     with traced(HEADERS):
-        log = host.store("carts").events("order:7")
+        log = host.store("carts", consistency="eventual").events("order:7")
         assert (await log.append({"cents": 1}, **contents.EVERYWHERE)).event.traceparent
         await host.agents.ready(60)
         for place in "ab":

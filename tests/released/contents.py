@@ -52,10 +52,14 @@ async def write(cluster: Cluster) -> None:
     await _write_group(a, b)
     await _write_plain(a, b, c)
     await _write_crdts(a, b)
-    log = a.store("carts").events("order:7")
+    log = a.store("carts", consistency="eventual").events("order:7")
     await log.append({"cents": 250}, by="ann", event_id="one", **EVERYWHERE)
     await log.append({"cents": 100}, consistency="strong", correlation_id="c")
-    await b.store("carts").events("order:7").append({"cents": -1}, **EVERYWHERE)
+    await (
+        b.store("carts", consistency="eventual")
+        .events("order:7")
+        .append({"cents": -1}, **EVERYWHERE)
+    )
     for number, host in enumerate((a, b, c)):
         given: dict[str, Any] = {"args": {"n": number}, "meta": {"shop": "north"}}
         cart: Any = await host.agents.start(Cart, f"cart:{number}", **given)
@@ -67,8 +71,8 @@ async def write_late(a: Host, c: Host) -> None:
     """Write more data to a cluster that is not empty."""
     for number in range(10):
         await a.kv.put(f"late/{number}", number)
-        await a.store("carts").put(f"late/{number}", number, **EVERYWHERE)
-        await c.store("carts").pn_counter("late").increment(**EVERYWHERE)
+        await a.store("carts", consistency="eventual").put(f"late/{number}", number, **EVERYWHERE)
+        await c.store("carts", consistency="eventual").pn_counter("late").increment(**EVERYWHERE)
 
 
 async def _write_group(a: Host, b: Host) -> None:
@@ -91,23 +95,29 @@ async def _write_group(a: Host, b: Host) -> None:
 
 
 async def _write_plain(a: Host, b: Host, c: Host) -> None:
-    carts = a.store("carts", replicas=3)
+    carts = a.store("carts", replicas=3, consistency="eventual")
     for number in range(30):
         await carts.put(f"k{number:02}", [number, str(number)], **EVERYWHERE)
     await carts.put("strong", "s", consistency="strong")
     await carts.put("gone", 1, **EVERYWHERE)
     await carts.delete("gone", **EVERYWHERE)
-    a.store("notes", replicas=3, resolver="siblings")
+    a.store("notes", replicas=3, resolver="siblings", consistency="eventual")
     for store in STORES:  # repeat until three updates are really concurrent
-        while not [one async for one in a.store(store).conflicts(follow=False)]:
-            await asyncio.gather(*(h.store(store).put("met", h.id) for h in (a, b, c)))
+        while not [
+            one async for one in a.store(store, consistency="eventual").conflicts(follow=False)
+        ]:
+            await asyncio.gather(
+                *(h.store(store, consistency="eventual").put("met", h.id) for h in (a, b, c))
+            )
         for host in (a, b, c):
-            await host.store(store).put(f"behind-{host.id}", 1, **EVERYWHERE)
+            await host.store(store, consistency="eventual").put(
+                f"behind-{host.id}", 1, **EVERYWHERE
+            )
 
 
 async def _write_crdts(a: Host, b: Host) -> None:
     for host in (a, b):
-        carts, by = host.store("carts"), host.id
+        carts, by = host.store("carts", consistency="eventual"), host.id
         for update in (
             carts.g_counter("g_counter").increment(3, **EVERYWHERE),
             carts.pn_counter("pn_counter").decrement(2, **EVERYWHERE),
@@ -146,7 +156,7 @@ async def read(host: Host) -> Row:
     for one in machine.elections():
         found[f"election {one.name}"] = repr((one.term, one.value, one.lease, one.owner))
     for store in STORES:
-        found |= await _read_store(host.store(store))
+        found |= await _read_store(host.store(store, consistency="eventual"))
     for number in range(3):
         cart: Any = host.agents.get(f"cart:{number}")
         found[f"agent {number}"] = repr(await cart.everything())

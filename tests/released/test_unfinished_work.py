@@ -118,7 +118,7 @@ def test_unfinished_work_continues(source, tmp_path):
                 await host.agents.ready(60)
             last = "before the crash" if source == "folders" else None
             assert await b.kv.get("last") == last
-            assert await a.store("late").get("last") == last
+            assert await a.store("late", consistency="eventual").get("last") == last
             await check_runs(b)
             await check_queues(c)
             await check_topics(a)

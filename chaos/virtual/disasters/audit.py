@@ -42,7 +42,7 @@ async def audit_stores(host: Host, ledger: Ledger) -> AsyncIterator[str]:
     """Check the stores as a new session on `host` reads them."""
     session = host.session()
     for name, replicas in STORES.items():
-        store = host.store(name, replicas=replicas)
+        store = host.store(name, replicas=replicas, consistency="eventual")
         keys = ledger.required(f"values {name}")
         values = [key for key in keys if await store.get(key, session=session) == key]
         elements = await store.or_set(SET_KEY).value(session=session)

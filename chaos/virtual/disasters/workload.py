@@ -167,7 +167,7 @@ class Workload:
 
     async def _put_value(self, host: Host, label: str) -> None:
         name = self._rng.choice(list(STORES))
-        store = host.store(name, replicas=STORES[name])
+        store = host.store(name, replicas=STORES[name], consistency="eventual")
         if self._rng.random() < 0.2:
             await store.put(label, label, consistency="strong")
             self._strong(f"values {name}", label)
@@ -177,7 +177,7 @@ class Workload:
 
     async def _add_to_set(self, host: Host, label: str) -> None:
         name = self._rng.choice(list(STORES))
-        elements = host.store(name, replicas=STORES[name]).or_set(SET_KEY)
+        elements = host.store(name, replicas=STORES[name], consistency="eventual").or_set(SET_KEY)
         receipt = await elements.add(label, session=self._session(host))
         self._on_receipt("set", name, SET_KEY, label, receipt)
 

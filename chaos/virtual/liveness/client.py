@@ -60,7 +60,7 @@ class Client:
             lock.acquire(),
             host.agents.start(self._worker, host.id, hints={"host": host.id}),
             self._queue(host.id).put(LONG_WORK_S, request_id=LONG_JOB),
-            host.store("data").put(host.id, 0),
+            host.store("data", consistency="eventual").put(host.id, 0),
         )
         await host.runs.start(self._agent(host.id).run(LONG_WORK_S))
         self.lock, self.is_set_up = lock, True
@@ -98,11 +98,11 @@ class Client:
             await host.kv.put(name, 1, timeout=timeout_s)
             await host.kv.get(name, timeout=timeout_s)
         elif operation == "store":
-            await host.store("data").put(name, 1)
-            await host.store("data").get(name)
+            await host.store("data", consistency="eventual").put(name, 1)
+            await host.store("data", consistency="eventual").get(name)
         elif operation == "strong store":
-            await host.store("data").put(name, 1, consistency="strong")
-            await host.store("data").get(name, level="linearizable")
+            await host.store("data", consistency="eventual").put(name, 1, consistency="strong")
+            await host.store("data", consistency="eventual").get(name, level="linearizable")
         elif operation == "lock":
             async with host.lock(name):
                 pass

@@ -69,9 +69,11 @@ class Workload:
         if scenario.work == "key":
             await host.kv.namespace(NAME).put(key, value, retry=retry)
         elif scenario.work == "strong store":
-            await host.store(NAME).put(key, value, consistency="strong", retry=retry)
+            await host.store(NAME, consistency="eventual").put(
+                key, value, consistency="strong", retry=retry
+            )
         elif scenario.work == "eventual store":
-            await host.store(NAME).put(key, value, wait_for=2, retry=retry)
+            await host.store(NAME, consistency="eventual").put(key, value, wait_for=2, retry=retry)
         elif scenario.work == "job":
             await host.queue(NAME).put([number, value], retry=retry)
         elif scenario.work == "publish":
@@ -94,7 +96,7 @@ class Workload:
         if work == "key":
             applied += [int(record.key) async for record in host.kv.namespace(NAME).range()]
         elif work.endswith("store"):
-            applied += [int(key) async for key in host.store(NAME).keys("")]
+            applied += [int(key) async for key in host.store(NAME, consistency="eventual").keys("")]
         elif work == "job":
             applied += [job.value[0] async for job in host.queue(NAME).list()]
         elif work == "publish":

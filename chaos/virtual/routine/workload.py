@@ -188,4 +188,4 @@ class Application:
             case _:
                 async with host.lock("keys"):
                     await host.kv.put(name, await self._ledger.work(name, 0.0))
-                await host.store("data").put(name, number)
+                await host.store("data", consistency="eventual").put(name, number)

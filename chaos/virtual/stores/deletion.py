@@ -41,7 +41,9 @@ class StoreDeletions:
                     self._world.reached("store deleted")
                 self._deletions_ended += 1  # one that failed may still take effect
             ended, is_strong = self._deletions_ended, key < "0.5"
-            store = host.store(SCRATCH, replicas=self._rng.choice((None, None, 3, 5)))
+            store = host.store(
+                SCRATCH, replicas=self._rng.choice((None, None, 3, 5)), consistency="eventual"
+            )
             await store.put(key, 1, consistency="strong" if is_strong else "eventual")
             self._written.add(key)
             value = await store.get(key, level="linearizable")

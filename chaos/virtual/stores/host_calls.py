@@ -65,6 +65,7 @@ class HostCalls:
                     on_partition=kind.on_partition,
                     merge=settings.merge_of(host.id) if merges else None,
                     merge_samples=settings.SAMPLES if merges else None,
+                    consistency="eventual",
                 )
                 opened[kind.name] = InstrumentedStore(store)
             found = self._stores = (host, opened)  # cache only a complete set

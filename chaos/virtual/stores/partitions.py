@@ -85,7 +85,7 @@ class PartitionsSubject(Subject):
             machine.spawn(self._put(machine, key, value, rng.choice(LEVELS)))
 
     async def _put(self, machine: Machine, key: str, value: int | None, level: Any) -> None:
-        store, is_known = machine.live_host.store(self.name), True
+        store, is_known = machine.live_host.store(self.name, consistency="eventual"), True
         options: dict[str, Any] = {"consistency": level, "timeout": 1.0}
         try:
             await (store.put(key, value, **options) if value else store.delete(key, **options))
@@ -105,7 +105,9 @@ class PartitionsSubject(Subject):
 
     async def _check(self, machine: Machine, expected: dict[Any, list[int | None]]) -> None:
         for (key, level), allowed in expected.items():
-            value = await machine.live_host.store(self.name).get(key, level=level)
+            value = await machine.live_host.store(self.name, consistency="eventual").get(
+                key, level=level
+            )
             if value not in allowed:
                 what = "a deleted key came back" if allowed == [None] else "the last write lost"
                 self.world.find(f"{what}: {machine.id} reads {key} = {value} ({level}): {allowed=}")

@@ -12,7 +12,7 @@ def increment(number):
 async def collect_tombstones(cluster):
     """Make every host collect a tombstone, so that its cut covers all updates so far."""
     for host in cluster.hosts.values():
-        store = host.store("everywhere", replicas=64)
+        store = host.store("everywhere", replicas=64, consistency="eventual")
         await store.put(host.id, 1)
         await store.delete(host.id)
     await asyncio.sleep(7)

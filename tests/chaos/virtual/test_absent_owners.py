@@ -30,14 +30,17 @@ def keys_back_after_a_partition(apart_s):
 
     async def scenario():
         async with VirtualCluster.local(4, store_dead_after_s=3) as cluster:
-            store, keys = cluster.hosts["a"].store("s"), [f"session/{n}" for n in range(6)]
+            store, keys = (
+                cluster.hosts["a"].store("s", consistency="eventual"),
+                [f"session/{n}" for n in range(6)],
+            )
             for key in keys:
                 await store.put(key, "logged in", wait_for=3)
             await asyncio.sleep(2)
             block(cluster, "d")
             await asyncio.sleep(8)
             for key in keys:
-                await cluster.hosts["d"].store("s").put(key, "seen again")
+                await cluster.hosts["d"].store("s", consistency="eventual").put(key, "seen again")
             await asyncio.sleep(5)
             for key in keys:
                 await store.delete(key, wait_for=2)
@@ -64,7 +67,10 @@ def orphans_return(meanwhile):
 
     async def scenario():
         async with VirtualCluster.local(5, store_dead_after_s=3) as cluster:
-            stores = {n: host.store("s", replicas=2) for n, host in cluster.hosts.items()}
+            stores = {
+                n: host.store("s", replicas=2, consistency="eventual")
+                for n, host in cluster.hosts.items()
+            }
             await asyncio.gather(*(store.get("any") for store in stores.values()))
             await asyncio.sleep(4)
             keys = [key_owned(cluster, by="de", prefix=f"k{n}-") for n in range(12)]
@@ -78,7 +84,9 @@ def orphans_return(meanwhile):
             await collect_tombstones(cluster)
             await rejoin(cluster)
             await asyncio.sleep(20)
-            return {await cluster.hosts["a"].store("s").get(key) for key in keys}
+            return {
+                await cluster.hosts["a"].store("s", consistency="eventual").get(key) for key in keys
+            }
 
     return run_scenario(scenario()) == {7}
 
@@ -101,7 +109,11 @@ async def wait(cluster, key):
 async def update(cluster, key):
     for name in "abc":
         with pytest.raises(quorate.Unavailable, match=r"unreachable \(d, e\)"):
-            await cluster.hosts[name].store("s").update(key, increment, default=0)
+            await (
+                cluster.hosts[name]
+                .store("s", consistency="eventual")
+                .update(key, increment, default=0)
+            )
 
 
 @pytest.mark.parametrize("meanwhile", [update, restart, move_on])
@@ -143,7 +155,9 @@ def last_copy_survives_a_refill():
             await collect_tombstones(cluster)
             resume()
             await asyncio.sleep(20)
-            return {await cluster.hosts["d"].store("s").get(key) for key in keys}
+            return {
+                await cluster.hosts["d"].store("s", consistency="eventual").get(key) for key in keys
+            }
 
     return run_scenario(scenario()) == {7}
 
@@ -193,14 +207,14 @@ async def test_hosts_can_be_replaced_one_by_one_while_health_says_when():
             await host.members.add(new, joiner.address, timeout=20)
             await asyncio.sleep(6)
             assert (await host.health()).ok
-        assert await cluster.hosts["f"].store("s").keys() == sorted(KEYS)
+        assert await cluster.hosts["f"].store("s", consistency="eventual").keys() == sorted(KEYS)
 
 
 def session_hears_of_lost_keys(replicas, lost, dead_after_s):
     async def scenario():
         async with VirtualCluster.local(5, store_dead_after_s=dead_after_s, **FAST) as cluster:
             a, b = cluster.hosts["a"], cluster.hosts["b"]
-            store, session = a.store("s", replicas=replicas), a.session()
+            store, session = a.store("s", replicas=replicas, consistency="eventual"), a.session()
             await store.get("any")
             await asyncio.sleep(4)
             key, other = key_owned(cluster, by=lost), key_owned(cluster, by="a")
@@ -213,7 +227,9 @@ def session_hears_of_lost_keys(replicas, lost, dead_after_s):
             for name in lost:
                 await a.members.remove(name, force=True)
             try:  # this call is in progress while the loss is recorded
-                await b.store("s").get(key, session=b.session(session.token), timeout=20)
+                await b.store("s", consistency="eventual").get(
+                    key, session=b.session(session.token), timeout=20
+                )
             except quorate.SessionLost as error:
                 session = a.session(error.session_token)
             else:
@@ -222,7 +238,10 @@ def session_hears_of_lost_keys(replicas, lost, dead_after_s):
             assert await store.get(key, session=session) is None
             receipt = await store.put(key, 2)
             for later in (b.session(), b.session(receipt.token)):
-                assert [await b.store("s").get(other, session=later) for _ in "12"] == [1, 1]
+                assert [
+                    await b.store("s", consistency="eventual").get(other, session=later)
+                    for _ in "12"
+                ] == [1, 1]
             return True
 
     return run_scenario(scenario())

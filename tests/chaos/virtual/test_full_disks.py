@@ -62,7 +62,7 @@ def test_a_host_with_a_full_disk_outlives_the_first_message_between_stores() -> 
     full.disk.model.full = True
 
     async def write(host: Host) -> object:
-        store = host.store("carts")
+        store = host.store("carts", consistency="eventual")
         await store.put("k", 1)
         return await store.get("k")
 
@@ -70,5 +70,8 @@ def test_a_host_with_a_full_disk_outlives_the_first_message_between_stores() -> 
     world.go(2.0)
     assert full.running and not world.findings
     full.disk.model.full = False
-    assert run_on_host(world, full, lambda host: host.store("carts").get("k")) == 1
+    assert (
+        run_on_host(world, full, lambda host: host.store("carts", consistency="eventual").get("k"))
+        == 1
+    )
     world.end()

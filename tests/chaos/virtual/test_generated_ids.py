@@ -45,7 +45,11 @@ def stored_ids(cluster: VirtualCluster) -> tuple[int, int]:
 
 
 def calls_of(host: quorate.Host, name: str) -> dict[str, Call]:
-    kv, store, topic = host.kv, host.store("carts", replicas=1), host.topic("news")
+    kv, store, topic = (
+        host.kv,
+        host.store("carts", replicas=1, consistency="eventual"),
+        host.topic("news"),
+    )
     strong: dict[str, Any] = {"consistency": "strong"}
     return {
         "put": partial(kv.put, name, 1),
@@ -211,7 +215,7 @@ async def test_an_id_that_is_no_longer_tracked_is_kept(monkeypatch: pytest.Monke
     monkeypatch.setattr(request_id_release, "TRACKED_IDS_MAX", 2)
     async with VirtualCluster.local(1) as cluster:
         await asyncio.sleep(3)
-        store = cluster.hosts["a"].store("carts")
+        store = cluster.hosts["a"].store("carts", consistency="eventual")
         await asyncio.gather(*(store.put("key", number, retry=2) for number in range(5)))
         await asyncio.sleep(1)
         assert stored_ids(cluster) == (0, 3)
@@ -240,11 +244,13 @@ async def test_ids_that_nobody_releases_leave_memory(
 WRITES: dict[str, Callable[[quorate.Host, str], Call]] = {
     "namespace": lambda host, name: partial(host.kv.namespace(name).put, "key", 1),
     "txn": lambda host, name: partial(host.kv.namespace(name).txn, quorate.Then(quorate.get("k"))),
-    "strong store": lambda host, name: partial(host.store(name).put, "k", 1, consistency="strong"),
+    "strong store": lambda host, name: partial(
+        host.store(name, consistency="eventual").put, "k", 1, consistency="strong"
+    ),
     "strong topic": lambda host, name: partial(
         host.topic(name).publish, "s", 1, consistency="strong"
     ),
-    "store": lambda host, name: partial(host.store(name).put, "key", 1),
+    "store": lambda host, name: partial(host.store(name, consistency="eventual").put, "key", 1),
     "topic": lambda host, name: partial(host.topic(name).publish, "subject", 1),
 }
 

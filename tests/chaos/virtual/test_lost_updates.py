@@ -19,7 +19,7 @@ def replace_disk(hosts, name, **settings):
 
 async def put_keys(host):
     for number in range(10):
-        await host.store("shop").put(f"key {number}", number, wait_for=2)
+        await host.store("shop", consistency="eventual").put(f"key {number}", number, wait_for=2)
 
 
 def keys_in_backup(hosts, name):
@@ -73,12 +73,15 @@ def read_after_its_dependency_is_lost():
 
     async def write(host, key, token=None):
         session = host.session(token)
-        await host.store("shop").put(key, 1, session=session, wait_for=2)
+        await host.store("shop", consistency="eventual").put(key, 1, session=session, wait_for=2)
         return session.token
 
     async def read_twice(host):
         session = host.session()
-        return [await host.store("shop").get("second", session=session) for _ in range(2)]
+        return [
+            await host.store("shop", consistency="eventual").get("second", session=session)
+            for _ in range(2)
+        ]
 
     with Hosts(3) as hosts:
         world = hosts.world
@@ -95,7 +98,10 @@ def read_after_its_dependency_is_lost():
         hosts.start("a")
         hosts.ready("a")
         world.go(2)
-        assert hosts.call("a", lambda host: host.store("shop").get("first")) is None
+        assert (
+            hosts.call("a", lambda host: host.store("shop", consistency="eventual").get("first"))
+            is None
+        )
         return hosts.call("a", read_twice)
 
 

@@ -144,15 +144,17 @@ async def test_a_listing_skips_unavailable_hosts_but_not_other_errors():
 async def test_a_guessed_replica_count_gives_way_to_the_agreed_one():
     async with running(5) as (cluster, _):
         await isolate(cluster, "a")
-        agreed = cluster.hosts["b"].store("late", replicas=5)
+        agreed = cluster.hosts["b"].store("late", replicas=5, consistency="eventual")
         await agreed.get("any")
         for key in KEYS:
-            await cluster.hosts["a"].store("late").put(key, 1)
+            await cluster.hosts["a"].store("late", consistency="eventual").put(key, 1)
         await rejoin(cluster)
         await collect_tombstones(cluster)
         await asyncio.sleep(20)
         for host in cluster.hosts.values():
-            assert {await host.store("late").get(key) for key in KEYS} == {1}, host.id
+            assert {await host.store("late", consistency="eventual").get(key) for key in KEYS} == {
+                1
+            }, host.id
 
 
 class Tally(quorate.Agent):

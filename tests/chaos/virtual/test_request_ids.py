@@ -104,7 +104,7 @@ def test_an_id_is_known_for_an_hour_and_no_longer_than_two(monkeypatch: pytest.M
 
 @pytest.mark.runner(3, run=run_seeded, seed=4, **FAST)
 async def test_a_store_takes_an_id_once_at_every_level(cluster: VirtualCluster, /) -> None:
-    stores = [host.store("carts") for host in cluster.hosts.values()]
+    stores = [host.store("carts", consistency="eventual") for host in cluster.hosts.values()]
     firsts: list[Any] = []
     for store in stores:
         strong = await store.put("s", 1, consistency="strong", request_id="r")
@@ -130,7 +130,7 @@ async def test_an_owner_that_has_not_heard_of_an_update_makes_it_again(
 ) -> None:
     """The limit that the manual states, and the way round it that it names."""
     a, b, c = cluster.hosts.values()
-    here, there = (host.store("carts").pn_counter("n") for host in (a, b))
+    here, there = (host.store("carts", consistency="eventual").pn_counter("n") for host in (a, b))
     await here.increment(0, request_id="first", wait_for=3)
     for other in (b, c):
         a.runtime.mesh.set_override(other.id, "nowhere:1")
@@ -159,19 +159,25 @@ def count_through_kills(seed: int) -> None:
     rng = random.Random(seed)
 
     async def scenario() -> None:
-        await cluster.hosts["a"].store("carts").put("k", 1, request_id="first")
+        await (
+            cluster.hosts["a"]
+            .store("carts", consistency="eventual")
+            .put("k", 1, request_id="first")
+        )
         for number in range(8):
             request_id = f"r-{number}"
-            counter = cluster.hosts["a"].store("carts").pn_counter("n")
+            counter = cluster.hosts["a"].store("carts", consistency="eventual").pn_counter("n")
             asked = asyncio.ensure_future(counter.increment(1, request_id=request_id))
             await asyncio.sleep(rng.random() * 0.01)
             await cluster.kill("a")
             await asyncio.wait([asked])
             asked.exception()
             await cluster.restart("a")
-            counter = cluster.hosts["a"].store("carts").pn_counter("n")
+            counter = cluster.hosts["a"].store("carts", consistency="eventual").pn_counter("n")
             await counter.increment(1, request_id=request_id, retry=20, timeout=30)
-        counted = await cluster.hosts["a"].store("carts").pn_counter("n").value()
+        counted = (
+            await cluster.hosts["a"].store("carts", consistency="eventual").pn_counter("n").value()
+        )
         assert counted == 8, f"8 requests counted {counted} times"
 
     run(cluster, scenario())
@@ -204,7 +210,7 @@ def test_ids_of_updates_are_let_go(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = VirtualCluster(1, dict(FAST), seed=5)
 
     async def scenario() -> None:
-        store = cluster.hosts["a"].store("carts")
+        store = cluster.hosts["a"].store("carts", consistency="eventual")
         firsts = [await store.put("k", n, request_id=f"r-{n}") for n in range(5)]
         await asyncio.sleep(3)
         assert [await store.put("k", n, request_id=f"r-{n}") for n in range(5)] == firsts

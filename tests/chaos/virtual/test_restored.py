@@ -78,10 +78,12 @@ def test_copies_are_not_blamed_while_the_original_folders_are_a_majority():
 
 def test_a_restored_host_takes_a_new_actor_even_if_every_member_vouches():
     with Hosts(3) as hosts:
-        before = hosts.call("b", lambda host: host.store("shop").put("k", 1))
+        before = hosts.call(
+            "b", lambda host: host.store("shop", consistency="eventual").put("k", 1)
+        )
         hosts.stop("b")
         hosts.start("b", restored=True)
-        after = hosts.call("b", lambda host: host.store("shop").put("k", 2))
+        after = hosts.call("b", lambda host: host.store("shop", consistency="eventual").put("k", 2))
         assert after.version.actor != before.version.actor
 
 

@@ -15,7 +15,7 @@ def test_a_host_that_was_away_brings_nothing_back(name):
     async def scenario():
         async with VirtualCluster.local(3) as cluster:
             a, b, _ = cluster.hosts.values()
-            old, changes = b.store(name), []
+            old, changes = b.store(name, consistency="eventual"), []
             log = old.events("log")
             for level in ("eventual", "strong"):
                 await old.put(level, 1, consistency=level)
@@ -28,10 +28,12 @@ def test_a_host_that_was_away_brings_nothing_back(name):
             assert await a.delete_store(name, request_id="first")
             assert not await a.delete_store(name)
             assert (await b.request("stores.list"))["stores"] == []
-            await b.store(name, resolver="siblings", replicas=5).put("new", 2)
+            await b.store(name, resolver="siblings", replicas=5, consistency="eventual").put(
+                "new", 2
+            )
             assert await a.delete_store(name, request_id="first")
             await cluster.restart("c")
-            early = cluster.hosts["c"].store(name)
+            early = cluster.hosts["c"].store(name, consistency="eventual")
             await asyncio.sleep(70)
             assert await early.keys() == await old.keys() == ["new"]
             assert changes == [(name, "new")]
@@ -61,7 +63,7 @@ def test_only_a_store_with_keys_blocks_a_stop():
                 answers = [await a.request("members.ok_to_stop", member=id_) for id_ in "abc"]
                 return sum(not answer["ok"] for answer in answers)
 
-            store = a.store("s", replicas=1)
+            store = a.store("s", replicas=1, consistency="eventual")
             for remove in (lambda: store.delete("k", request_id="x"), lambda: a.delete_store("s")):
                 await store.put("k", 1)
                 assert await refusals() == 1
@@ -118,8 +120,8 @@ def test_calls_on_a_host_that_missed_the_deletion_reach_the_successor():
                 network.block(link, 0)
             await asyncio.sleep(8)
             await leader.delete_store("s")
-            await leader.store("s").put("new", 1, consistency="strong")
-            await leader.store("s").put("gone", 1, consistency="strong")
+            await leader.store("s", consistency="eventual").put("new", 1, consistency="strong")
+            await leader.store("s", consistency="eventual").put("gone", 1, consistency="strong")
             network.heal()
             calls = [
                 lambda: store.get("new"),
@@ -137,7 +139,13 @@ def test_calls_on_a_host_that_missed_the_deletion_reach_the_successor():
             assert isinstance(error, quorate.NotFound)
             assert "store 's' was deleted" in str(error)
             assert {receipt.achieved for receipt in receipts} == {"strong"}
-            assert await leader.store("s").keys() == ["cas", "new", "put", "retry", "update"]
+            assert await leader.store("s", consistency="eventual").keys() == [
+                "cas",
+                "new",
+                "put",
+                "retry",
+                "update",
+            ]
 
     run_scenario(scenario())
 
@@ -147,7 +155,7 @@ def test_a_ready_host_writes_to_the_successor(level):
     async def scenario():
         async with VirtualCluster.local(3, **FAST) as cluster:
             a = cluster.hosts["a"]
-            await a.store("s").put("old", 0, consistency="strong")
+            await a.store("s", consistency="eventual").put("old", 0, consistency="strong")
             await asyncio.sleep(8)
             await cluster.stop_host("c")
             await asyncio.sleep(3)
@@ -155,9 +163,9 @@ def test_a_ready_host_writes_to_the_successor(level):
             await asyncio.sleep(5)
             c = await cluster.restart("c")
             await c.ready()
-            await c.store("s").put("new", 1, consistency=level)
+            await c.store("s", consistency="eventual").put("new", 1, consistency=level)
             await asyncio.sleep(5)
-            assert await a.store("s").keys() == ["new"]
+            assert await a.store("s", consistency="eventual").keys() == ["new"]
 
     run_scenario(scenario())
 
@@ -195,7 +203,7 @@ def test_jobs_cause_no_scan_of_the_catalog(monkeypatch):
     async def scenario():
         async with VirtualCluster.local(1, **FAST) as cluster:
             host, scans = cluster.hosts["a"], []
-            await host.store("s").put("k", 1)
+            await host.store("s", consistency="eventual").put("k", 1)
             await asyncio.sleep(1)
             monkeypatch.setattr(Catalog, "refresh_deletions", lambda _: scans.append(1))
             await host.queue("q").put(1)

@@ -37,7 +37,9 @@ def test_the_first_update_of_a_store_ends_by_its_timeout() -> None:
         host, began = caller.host, world.now
         assert host is not None
         try:
-            await host.store("new").put("k", 1, consistency="strong", timeout=0.3)
+            await host.store("new", consistency="eventual").put(
+                "k", 1, consistency="strong", timeout=0.3
+            )
         except QuorateError:
             took_s.append(world.now - began)
 
@@ -53,7 +55,7 @@ def test_an_owner_that_cannot_open_its_stores_is_passed_over() -> None:
     full.disk.model.full = True
 
     async def count(host):
-        store = host.store("counts", replicas=2)
+        store = host.store("counts", replicas=2, consistency="eventual")
         for number in range(20):
             await store.put(f"k{number}", number)
             await store.update(f"k{number}", lambda value: value + 1)
@@ -75,7 +77,7 @@ def test_a_session_never_updates_a_key_from_less_than_it_wrote(hosts) -> None:
     keys = [f"k{number}" for number in range(12 * hosts)]
 
     async def write(host):
-        store, session = host.store("counts", replicas=1), host.session()
+        store, session = host.store("counts", replicas=1, consistency="eventual"), host.session()
         await store.get("any")
         await asyncio.sleep(2)
         owned = [
@@ -87,7 +89,7 @@ def test_a_session_never_updates_a_key_from_less_than_it_wrote(hosts) -> None:
         return owned, session.token
 
     async def update(host):
-        store, outcomes = host.store("counts"), []
+        store, outcomes = host.store("counts", consistency="eventual"), []
         for key in owned:
             options = {"session": host.session(token), "default": 0, "timeout": 0.3}
             try:
@@ -127,7 +129,7 @@ def test_an_update_that_waits_while_its_key_moves_away_keeps_the_value() -> None
         return next(k for k in keys if (first("abc", k), first("abcd", k)) == (before, after))
 
     async def put(host):
-        store = host.store("counts", replicas=1)
+        store = host.store("counts", replicas=1, consistency="eventual")
         await store.get("any")
         await asyncio.sleep(2)
         key = key_of(host, owner.id, newcomer.id)
@@ -136,14 +138,18 @@ def test_an_update_that_waits_while_its_key_moves_away_keeps_the_value() -> None
 
     async def write_in_a_session(host):
         session = host.session()
-        await host.store("counts").put(key_of(host, away.id, away.id), 1, session=session)
+        await host.store("counts", consistency="eventual").put(
+            key_of(host, away.id, away.id), 1, session=session
+        )
         return session.token
 
     async def update(host):
         options = {"session": host.session(token), "default": 0, "timeout": 60}
         for _ in range(8):  # the new owner refuses until it has compared with the returning host
             with suppress(NotCommitted):
-                await host.store("counts").update(key, lambda n: given.append(n) or n, **options)
+                await host.store("counts", consistency="eventual").update(
+                    key, lambda n: given.append(n) or n, **options
+                )
                 return
             await asyncio.sleep(1)
 

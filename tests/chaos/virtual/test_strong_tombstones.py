@@ -28,7 +28,7 @@ def tombstone_count(cluster):
 
 
 async def visible(cluster):
-    stores = [host.store("s") for host in cluster.hosts.values()]
+    stores = [host.store("s", consistency="eventual") for host in cluster.hosts.values()]
     listed = {key for store in stores for key in await store.keys()}
     return listed | {key for key in KEYS for store in stores if await store.get(key) is not None}
 
@@ -36,7 +36,7 @@ async def visible(cluster):
 def visible_after_collection(hosts):
     async def scenario():
         async with VirtualCluster.local(hosts) as cluster:
-            store = cluster.hosts["a"].store("s")
+            store = cluster.hosts["a"].store("s", consistency="eventual")
             for number, key in enumerate(KEYS):
                 await store.put(key, 1, consistency=("strong", "eventual")[number % 2])
                 await store.delete(key, consistency="strong")
@@ -67,13 +67,13 @@ def visible_after_a_partition():
 
     async def scenario():
         async with VirtualCluster.local(4, store_dead_after_s=3) as cluster:
-            store = cluster.hosts["a"].store("s")
+            store = cluster.hosts["a"].store("s", consistency="eventual")
             await store.get("any")
             await asyncio.sleep(2)
             block(cluster, "d")
             await asyncio.sleep(8)
             for key in KEYS:
-                await cluster.hosts["d"].store("s").put(key, 1)
+                await cluster.hosts["d"].store("s", consistency="eventual").put(key, 1)
             await asyncio.sleep(2)
             for key in KEYS:
                 await store.delete(key, consistency="strong")
@@ -97,7 +97,7 @@ def test_injected_collection_without_an_absent_member_brings_keys_back(monkeypat
 async def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again():
     async with VirtualCluster.local(3) as cluster:
         host = cluster.hosts["a"]
-        store, session = host.store("s"), host.session()
+        store, session = host.store("s", consistency="eventual"), host.session()
         await store.put("k", 1, consistency="strong")
         await store.delete("k", consistency="strong")
         deleted_at = host.runtime.group.machine.applied_index
@@ -110,7 +110,7 @@ async def test_a_session_that_saw_a_collected_delete_never_sees_the_value_again(
 async def test_a_strong_delete_invalidates_a_cached_value_before_and_after_its_collection():
     async with VirtualCluster.local(3) as cluster:
         host = cluster.hosts["a"]
-        store, cache = host.store("s"), host.cache("prices", ttl=3600)
+        store, cache = host.store("s", consistency="eventual"), host.cache("prices", ttl=3600)
 
         async def cached(key):
             async def compute():
@@ -135,8 +135,8 @@ async def test_tombstones_that_are_stored_as_keys_are_collected(monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(version, 1000)  # the state machine writes them as 0.1.0 did
             for key in KEYS:
-                await host.store("s").put(key, 1)
-                await host.store("s").delete(key, consistency="strong")
+                await host.store("s", consistency="eventual").put(key, 1)
+                await host.store("s", consistency="eventual").delete(key, consistency="strong")
             await asyncio.sleep(0.5)
             assert len(host.runtime.group.machine.kv_range(ns="s:s")) == len(KEYS)
         await asyncio.sleep(COLLECTED_S)
@@ -147,7 +147,10 @@ async def test_tombstones_that_are_stored_as_keys_are_collected(monkeypatch):
 @pytest.mark.parametrize("call", ["promote", "update"])
 async def test_a_write_from_an_eventual_value_does_not_undo_a_concurrent_strong_delete(call):
     async with VirtualCluster.local(3) as cluster:
-        a, b = cluster.hosts["a"].store("s"), cluster.hosts["b"].store("s")
+        a, b = (
+            cluster.hosts["a"].store("s", consistency="eventual"),
+            cluster.hosts["b"].store("s", consistency="eventual"),
+        )
         await b.get("any")
 
         async def rewrite(key):
@@ -215,14 +218,16 @@ async def test_a_value_computed_from_a_deleted_key_stays_invalid_after_its_colle
 def tombstones_left_under_constant_writes():
     async def write_constantly(host):
         while True:
-            await host.store("other").put(host.id, 1, timeout=60, durable=False)
+            await host.store("other", consistency="eventual").put(
+                host.id, 1, timeout=60, durable=False
+            )
             await asyncio.sleep(0.3)
 
     async def scenario():
         async with VirtualCluster.local(3) as cluster:
-            store = cluster.hosts["a"].store("s")
+            store = cluster.hosts["a"].store("s", consistency="eventual")
             await store.put(KEYS[0], 1)
-            await cluster.hosts["a"].store("other").put("a", 1)
+            await cluster.hosts["a"].store("other", consistency="eventual").put("a", 1)
             await asyncio.sleep(3)
             for machine in cluster.world.machines.values():
                 machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.5

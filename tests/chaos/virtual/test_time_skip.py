@@ -180,7 +180,7 @@ async def test_a_month_loses_no_lease_and_is_hardly_simulated(hosts, caplog):
     async with VirtualCluster.local(hosts) as cluster:
         start_programs(cluster)
         host = [*cluster.hosts.values()][-1]
-        await host.store("notes").put("key", 1)
+        await host.store("notes", consistency="eventual").put("key", 1)
         await host.registry.register("service", 1)
         await set_alarm(host, "sleep", "month", 30 * DAY)
         async with host.lock("lock"), host.election("election").campaign():
@@ -189,7 +189,7 @@ async def test_a_month_loses_no_lease_and_is_hardly_simulated(hosts, caplog):
             assert cluster.world.now - began < 150
         assert len(FIRED["month"]) == 1 and host.runtime.group.term == term
         assert await host.registry.whereis("service")
-        await host.store("notes").put("key", 2, wait_for=min(hosts, 3))
+        await host.store("notes", consistency="eventual").put("key", 2, wait_for=min(hosts, 3))
         assert (await host.health()).ok and not caplog.records
 
 

@@ -20,7 +20,7 @@ class Tally(quorate.Agent):
 
 async def write(host, label, replicas=3):
     """Make one update of each kind."""
-    shop = host.store("shop", replicas=replicas)
+    shop = host.store("shop", replicas=replicas, consistency="eventual")
     await shop.events("orders").append(label)
     await shop.g_counter("sold").increment()
     await shop.or_set("tags").add(label)
@@ -30,7 +30,10 @@ async def write(host, label, replicas=3):
 
 
 async def read(host, labels):
-    shop, watch = host.store("shop"), aiter(host.topic("news").watch(after=0))
+    shop, watch = (
+        host.store("shop", consistency="eventual"),
+        aiter(host.topic("news").watch(after=0)),
+    )
     return {
         "counter": await shop.g_counter("sold").value(),
         "set": sorted(await shop.or_set("tags").value()),
@@ -128,7 +131,7 @@ def sizes_after_restarts(hosts, groups, rounds):
     """Restart each group of hosts in turn, and write on them at once."""
 
     async def sizes(host):
-        shop, session = host.store("shop"), host.session()
+        shop, session = host.store("shop", consistency="eventual"), host.session()
         await shop.g_counter("sold").value(session=session)
         replica = host.runtime.stores.replica
         strands = {event.strand for event in await shop.events("orders").read()}
@@ -169,21 +172,38 @@ def test_a_host_that_only_reads_while_it_is_alone_keeps_its_actor():
         hosts.stop("abc")
         for _ in range(2):
             hosts.start("a")
-            assert hosts.call("a", lambda host: host.store("shop").get("last", level="local")) == 0
+            assert (
+                hosts.call(
+                    "a",
+                    lambda host: host.store("shop", consistency="eventual").get(
+                        "last", level="local"
+                    ),
+                )
+                == 0
+            )
             hosts.world.go(6)
             hosts.stop("a")
         hosts.start("abc")
         hosts.ready("a")
-        assert hosts.call("a", lambda host: host.store("shop").put("k", 1)).version.actor == actor
+        assert (
+            hosts.call(
+                "a", lambda host: host.store("shop", consistency="eventual").put("k", 1)
+            ).version.actor
+            == actor
+        )
 
 
 def test_an_update_with_a_short_timeout_succeeds_on_a_host_that_starts_alone():
     with Hosts(3) as hosts:
-        before = hosts.call("a", lambda host: host.store("shop").put("k", 1))
+        before = hosts.call(
+            "a", lambda host: host.store("shop", consistency="eventual").put("k", 1)
+        )
         hosts.world.go(2)
         hosts.stop("abc")
         hosts.start("a")
-        after = hosts.call("a", lambda host: host.store("shop").put("k", 2, timeout=0.2))
+        after = hosts.call(
+            "a", lambda host: host.store("shop", consistency="eventual").put("k", 2, timeout=0.2)
+        )
         assert after.version.actor != before.version.actor
 
 
@@ -193,7 +213,9 @@ def test_every_host_catches_up_with_updates_that_their_maker_lost(count, replica
 
     async def put_keys(host):
         for number in range(12):
-            await host.store("shop", replicas=replicas).put(f"key {number}", number)
+            await host.store("shop", replicas=replicas, consistency="eventual").put(
+                f"key {number}", number
+            )
 
     with Hosts(count) as hosts:
         hosts.call("b", put_keys)

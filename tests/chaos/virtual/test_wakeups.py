@@ -26,7 +26,7 @@ async def result_as_soon_as(condition, task):
 
 
 async def settled_store(cluster):
-    stores = [host.store("s") for host in cluster.hosts.values()]
+    stores = [host.store("s", consistency="eventual") for host in cluster.hosts.values()]
     for store in stores:
         await store.put("first", 0, consistency="eventual")
     await asyncio.sleep(3)
@@ -56,7 +56,11 @@ async def test_a_read_continues_when_a_commit_without_updates_is_on_disk():
         store = await settled_store(cluster)
         own, peer = (host.runtime.stores.replica for host in cluster.hosts.values())
         peer.outgoing.on_down("a")
-        await cluster.hosts["b"].store("s").put("k", 1, consistency="eventual")
+        await (
+            cluster.hosts["b"]
+            .store("s", consistency="eventual")
+            .put("k", 1, consistency="eventual")
+        )
         own.absorb([["s", "k", peer.export_or_cut("s", "k")]], lambda _: None)
         assert not store._parts.core.synced("k")
         read = asyncio.ensure_future(store._parts.reads.synced("k", float("inf")))
@@ -68,5 +72,5 @@ async def test_a_request_continues_when_the_definition_of_its_store_arrives():
         await settled_store(cluster)
         stores = cluster.hosts["a"].runtime.stores.parts
         request = await waiting(stores.request_handler._await_definition("new"))
-        cluster.hosts["b"].store("new")
+        cluster.hosts["b"].store("new", consistency="eventual")
         await result_as_soon_as(lambda: stores.plane.catalog.peek("new"), request)

@@ -160,8 +160,12 @@ WRITES = {
     "kv with retry": lambda host: host.kv.delete("key", retry=2),
     "ttl": lambda host: host.kv.put("key", 1, ttl=100),
     "increment": lambda host: host.kv.increment("count"),
-    "store": lambda host: host.store("carts").put("key", 1, consistency="strong"),
-    "update": lambda host: host.store("carts").update("key", abs, consistency="strong"),
+    "store": lambda host: host.store("carts", consistency="eventual").put(
+        "key", 1, consistency="strong"
+    ),
+    "update": lambda host: host.store("carts", consistency="eventual").update(
+        "key", abs, consistency="strong"
+    ),
     "job": lambda host: host.queue("jobs").put(1),
     "jobs": lambda host: host.queue("jobs").put_many([1, 2]),
     "publish": lambda host: host.topic("news").publish("subject", 1, consistency="strong"),
@@ -181,7 +185,7 @@ async def test_every_kind_of_write_outlasts_an_overload(monkeypatch):
             patch.setattr(host.runtime.group.submitter, "submit_nowait", refuse)
             writes = {name: in_background(write(host)) for name, write in WRITES.items()}
             with pytest.raises(quorate.Overloaded):  # and it does not fall back to a local write
-                await host.store("carts").put(
+                await host.store("carts", consistency="eventual").put(
                     "key", 1, consistency="strong", on_partition="degraded"
                 )
             await asyncio.sleep(OVERLOAD_S)  # tidy-ok: virtual time

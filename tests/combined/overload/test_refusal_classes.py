@@ -103,12 +103,12 @@ async def test_requests_between_hosts_keep_the_class(monkeypatch):
                 await near.runtime.group.requests.ask(far.id, "test", [index], 1)
             assert (caught.type, caught.value.retry_after) == (kind, 0.7)
         for host in (near, far):
-            await host.store("carts", replicas=1).put("key", 1)
+            await host.store("carts", replicas=1, consistency="eventual").put("key", 1)
         await asyncio.sleep(3)  # tidy-ok: virtual time
         monkeypatch.setattr(Writes, "for_another", refuse)
         with pytest.raises(OverloadTimeout) as caught:
             for host in (near, far):  # one of them forwards
-                await host.store("carts", replicas=1).put("key", 2)
+                await host.store("carts", replicas=1, consistency="eventual").put("key", 2)
         assert caught.value.retry_after == 0.7
 
 

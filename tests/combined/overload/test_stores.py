@@ -14,7 +14,7 @@ from tests.combined.overload.support import VALUE, on_follower
 def burst_of(rate, **options):
     async def scenario(host, cluster):
         numbers, refused = count(), []
-        store = host.store("s")
+        store = host.store("s", consistency="eventual")
 
         async def put():
             key = f"key {next(numbers)}"
@@ -55,7 +55,7 @@ def test_injected_bug_without_admission_updates_time_out_after_the_burst(monkeyp
 
 @pytest.mark.runner(run=on_follower, hosts=1)
 async def test_updates_wait_for_the_disk_and_a_refused_one_is_not_applied(host, cluster, /):
-    store, keys = host.store("s"), count()
+    store, keys = host.store("s", consistency="eventual"), count()
     await store.put("first", 1, retry=1)
     writer = host.runtime.stores.replica.writer
     writer.config = replace(writer.config, unsynced_bytes_max=120_000)

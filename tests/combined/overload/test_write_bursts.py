@@ -18,7 +18,7 @@ async def test_strong_writes_of_any_total_size_wait(host, cluster, /):
 
 @pytest.mark.runner(run=on_follower, hosts=5, bytes_per_s=None)
 async def test_updates_and_reads_of_keys_with_other_owners_wait(host, cluster, /):
-    store, written, read = host.store("s", replicas=1), count(), count()
+    store, written, read = host.store("s", replicas=1, consistency="eventual"), count(), count()
     await store.put("first", 1)
     outcomes = await at_once(lambda: store.put(f"key {next(written)}", 1), 2000)
     outcomes += await at_once(lambda: store.get(f"key {next(read)}"), 2000)

@@ -26,7 +26,9 @@ from tests.combined.overload.support import VALUE, on_follower
 
 WRITES = {
     "kv": lambda host, name, value: host.kv.namespace(name).put("key", value),
-    "store": lambda host, name, value: host.store(name).put("key", value, consistency="strong"),
+    "store": lambda host, name, value: host.store(name, consistency="eventual").put(
+        "key", value, consistency="strong"
+    ),
     "job": lambda host, name, value: host.queue(name).put(value),
     "topic": lambda host, name, value: host.topic(name).publish("a", value, consistency="strong"),
 }

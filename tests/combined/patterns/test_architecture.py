@@ -107,7 +107,7 @@ async def test_delivery_when_the_host_dies_in_the_turn(
 
 @pytest.mark.runner(run=run_with_worker)
 async def test_consistency_is_chosen_for_each_update(cluster, a, b, c, worker, /):
-    here, there = a.store("state"), c.store("state")
+    here, there = a.store("state", consistency="eventual"), c.store("state", consistency="eventual")
     await here.put("strong", 1, consistency="strong")
     assert await there.get("strong", level="linearizable") == 1
     async with a.session() as session:
@@ -150,7 +150,7 @@ async def test_state_is_rebuilt_from_events(cluster, a, b, c, worker, /):
         return total + event.value
 
     quorate.correlation_id.set("audit-1")
-    log = a.store("audit").events("one")
+    log = a.store("audit", consistency="eventual").events("one")
     first = (await log.append(5, consistency="strong")).event
     await log.append(7, consistency="strong")
     assert (first.host, first.correlation_id) == ("a", "audit-1")
@@ -159,7 +159,7 @@ async def test_state_is_rebuilt_from_events(cluster, a, b, c, worker, /):
 
 @pytest.mark.runner(run=run_with_worker)
 async def test_crdts_merge_what_both_sides_of_a_cut_did(cluster, a, b, c, worker, /):
-    stores = {host.id: host.store("merged") for host in (a, b)}
+    stores = {host.id: host.store("merged", consistency="eventual") for host in (a, b)}
     await stores["a"].put("known", True, wait_for=3)
     heal = await cut_off_b(cluster)
     for name, store in stores.items():

@@ -21,7 +21,7 @@ async def command(address, line):
 async def furnish(host: quorate.Host) -> None:
     """One of each kind, called "x"."""
     await host.kv.put("x", b"\0", lease=(await host.leases.grant(600)).id)
-    await host.store("x").put("x", 1, consistency="strong")
+    await host.store("x", consistency="eventual").put("x", 1, consistency="strong")
     await host.registry.register("x", 1)
     shop = await host.agents.start(Shop, "x")
     await shop.note(1)

@@ -36,11 +36,13 @@ async def test_a_body_without_a_content_type_is_json(host, session, url, /):
         finally:
             connection.close()
 
-    await host.store("s").put("k", 0)
+    await host.store("s", consistency="eventual").put("k", 0)
     for path in ("/v1/kv/k", "/v1/stores/s/keys/k"):
         for body, status in ((b'{"a": 1}', 200), (b"{", 400), (b"", 400)):
             assert await asyncio.to_thread(put, host.admin_address, path, body) == status
-    assert await host.kv.get("k") == await host.store("s").get("k") == {"a": 1}
+    assert (
+        await host.kv.get("k") == await host.store("s", consistency="eventual").get("k") == {"a": 1}
+    )
 
 
 async def test_a_watch_ignores_an_invalid_timeout(host, session, url, /):
@@ -61,7 +63,7 @@ async def test_odd_fields_and_invalid_keys(host, session, url, /):
             return answer.status
 
     host.agents.register(Plain)
-    await host.store("s").put("k", 0)
+    await host.store("s", consistency="eventual").put("k", 0)
     start = {"class": f"{__name__}:Plain", "name": "p", "args": {"$map": [[1, 2]]}}
     assert await send("POST agents", start) == 201
     assert await host.agents.get("p").ask.arguments() == {1: 2}

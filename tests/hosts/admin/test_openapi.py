@@ -204,7 +204,7 @@ class Cart(quorate.Agent):
 async def test_the_examples_work_on_a_real_host() -> None:
     async with hosts(session_lease_s=600) as cluster, aiohttp.ClientSession() as http:
         host = cluster.hosts["a"]
-        host.store("profiles")
+        host.store("profiles", consistency="eventual")
         host.agents.register(Cart)
         await host.agents.ready(60)
         answers = {}

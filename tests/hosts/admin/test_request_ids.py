@@ -35,7 +35,7 @@ async def test_a_request_that_comes_again_is_done_once(
     async with Host("a", data=tmp_path, admin="127.0.0.1:0") as host:
         await host.ready(20)
         await host.agents.start(Till, "till")
-        await host.store("carts").put("other", 1)
+        await host.store("carts", consistency="eventual").put("other", 1)
         api = f"http://{host.admin_address}/v1"
         async with aiohttp.ClientSession() as http:
             for method, path, body in (
@@ -73,7 +73,7 @@ async def test_a_mutating_request_can_be_resent_to_another_host() -> None:
         for host in cluster.hosts.values():
             host.agents.register(Till)
             await host.agents.ready(20)
-            host.store("carts")
+            host.store("carts", consistency="eventual")
         apis = [f"http://{host.admin_address}/v1" for host in cluster.hosts.values()]
         async with aiohttp.ClientSession() as http:
             async with http.get(f"{apis[0]}/openapi.json") as page:

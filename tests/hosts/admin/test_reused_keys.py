@@ -36,7 +36,7 @@ def with_cluster(scenario, count):
             for host in cluster.hosts.values():
                 host.agents.register(Till)
                 await host.agents.ready(30)
-                await host.store("carts").put("other", 1)
+                await host.store("carts", consistency="eventual").put("other", 1)
 
             async def ask(host_id, method, path, body=None, key="k-1", **how):
                 url = f"http://{cluster.hosts[host_id].admin_address}/v1/{path}"

@@ -88,7 +88,7 @@ async def test_an_application_cannot_change_what_the_hosts_own() -> None:
             with pytest.raises(quorate.UsageError, match="quorate's own"):
                 await link.change("group.propose", 60, command)
         with pytest.raises(quorate.UsageError, match="quorate's own"):
-            await client.store("quorate.agents").put("k", 1)
+            await client.store("quorate.agents", consistency="eventual").put("k", 1)
         for path, status in (
             (f"/v1/leases/{lease}", 403),
             ("/v1/stores/quorate.agents/keys/k", 400),
@@ -131,7 +131,7 @@ async def test_a_client_that_reads_changes_nothing() -> None:
         quorate.connect(ports(cluster), token=TOKENS["read"], **PATIENT) as reader,
     ):
         await writer.kv.put("k", 1)
-        await writer.store("carts").put("k", 2, consistency="strong")
+        await writer.store("carts", consistency="eventual").put("k", 2, consistency="strong")
         job = await writer.queue("work").put(3)
         for change in (
             lambda: reader.kv.put("k", 0),
@@ -142,15 +142,18 @@ async def test_a_client_that_reads_changes_nothing() -> None:
             lambda: reader.limit("calls", 10, per=1).take(),
             lambda: reader.barrier("b", 2).wait(),
             lambda: reader.registry.register("name", 1),
-            lambda: reader.store("carts").delete("k"),
-            lambda: reader.store("new").get("k"),
+            lambda: reader.store("carts", consistency="eventual").delete("k"),
+            lambda: reader.store("new", consistency="eventual").get("k"),
             lambda: reader.topic("news", messages_max=1).info(),
             lambda: anext(reader.queue("work").take()),
             lambda: reader.agents.get(Shop, "shop").note(),
         ):
             with pytest.raises(quorate.Forbidden, match="needs the role 'application'"):
                 await change()
-        assert (await reader.kv.get("k"), await reader.store("carts").get("k")) == (1, 2)
+        assert (
+            await reader.kv.get("k"),
+            await reader.store("carts", consistency="eventual").get("k"),
+        ) == (1, 2)
         assert (await reader.queue("work").get(job.id)).status == "waiting"
         assert (await reader.topic("news").info())["messages_max"] > 1
 

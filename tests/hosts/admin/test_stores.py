@@ -104,7 +104,7 @@ async def test_the_feed_of_conflicts_is_read_in_pages(
     async with added(host, "b", "voter") as b:
         await write_conflict(host, b, "ann", ({"qty": 3}, b"\x01"), resolver="lww")
         values = [{"qty": 3}, {"$bytes": "AQ=="}]
-        if await host.store("carts").get("ann") == b"\x01":
+        if await host.store("carts", consistency="eventual").get("ann") == b"\x01":
             values.reverse()
     page = await (await http.get(f"{url}{CARTS}/conflicts?limit=5")).json()
     (row,) = page["conflicts"]

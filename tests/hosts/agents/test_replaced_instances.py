@@ -24,10 +24,12 @@ WRITES = {
     "kv.update": lambda host: host.kv.update("number", lambda _: 1),
     "kv.increment": lambda host: host.kv.increment("number"),
     "kv.txn": lambda host: host.kv.txn(dsl.Then(dsl.put("key", 1))),
-    "store.put": lambda host: host.store("data").put("key", 1),
-    "store.delete": lambda host: host.store("data").delete("key"),
-    "counter": lambda host: host.store("data").pn_counter("count").increment(),
-    "event": lambda host: host.store("data").events("log").append(1),
+    "store.put": lambda host: host.store("data", consistency="eventual").put("key", 1),
+    "store.delete": lambda host: host.store("data", consistency="eventual").delete("key"),
+    "counter": lambda host: (
+        host.store("data", consistency="eventual").pn_counter("count").increment()
+    ),
+    "event": lambda host: host.store("data", consistency="eventual").events("log").append(1),
     "job": lambda host: host.queue("jobs").put(1),
     "jobs": lambda host: host.queue("jobs").put_many([1]),
     "publish": lambda host: host.topic("news").publish("subject", 1),
@@ -185,11 +187,11 @@ async def test_a_worker_that_an_agent_started_goes_on_after_its_move(source):
 
 async def test_a_split_brain_instance_keeps_writing():
     async with started(SplitWriter) as (cluster, _, old, writer):
-        await old.store("data").put("key", 0)
+        await old.store("data", consistency="eventual").put("key", 0)
         finish = await in_task_of(writer, WRITES["store.put"])
         await cut_off(cluster, old, 8)
         await finish()
-        assert await old.store("data").get("key") == 1
+        assert await old.store("data", consistency="eventual").get("key") == 1
 
 
 async def test_a_guaranteed_tell_after_the_lease_is_a_dead_letter():

@@ -216,7 +216,9 @@ SENDS = {
     "timer": lambda host, to: (
         host.runtime.agents.live["counter"].agent.timer(to.take, after=0) and sleep(0)
     ),
-    "store": lambda host, to: host.store("data").put("key", 1, consistency="eventual"),
+    "store": lambda host, to: host.store("data", consistency="eventual").put(
+        "key", 1, consistency="eventual"
+    ),
 }
 
 
@@ -225,7 +227,7 @@ SENDS = {
 async def test_a_turn_sends_only_if_the_earlier_turns_commit(monkeypatch, kind, error):
     async with started() as (host, counter, _):
         receiver = await host.agents.start(Receiver, "receiver", hints={"host": "a"})
-        await host.store("data").put("other", 1)
+        await host.store("data", consistency="eventual").put("other", 1)
 
         async def send(agent):
             if (sending := SENDS[kind](host, receiver)) is not None:
@@ -238,7 +240,11 @@ async def test_a_turn_sends_only_if_the_earlier_turns_commit(monkeypatch, kind, 
         results = await outcomes(counter.add(), counter.add("send"))
         assert results[0] == (type(error) if error else 2)
         await sleep(2)
-        stored = await host.kv.get("key") or await host.store("data").get("key") or 0
+        stored = (
+            await host.kv.get("key")
+            or await host.store("data", consistency="eventual").get("key")
+            or 0
+        )
         assert len(received) + stored == (0 if error else 1)
 
 

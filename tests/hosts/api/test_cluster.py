@@ -15,7 +15,7 @@ from tests.hosts.client.cluster_support import PATIENT, scenario
 @scenario
 async def test_a_client_inspects_the_cluster_and_its_stores() -> None:
     async with served() as host, quorate.connect(host.admin_address, **PATIENT) as client:
-        await host.store("s").put("first", 1)
+        await host.store("s", consistency="eventual").put("first", 1)
         put = await client.request("stores.put", store="s", key="k", value=b"\0")
         entry = await client.request("stores.get", store="s", key="k", session=put["session"])
         assert (entry["value"], entry["version"]) == (b"\0", put["version"])
@@ -52,7 +52,7 @@ async def test_a_learner_is_promoted(shell: Shell, host: quorate.Host, /, capsys
 async def test_a_promoted_key_continues_a_session(
     shell: Shell, host: quorate.Host, /, capsys: Capture
 ) -> None:
-    await host.store("s").put("first", 1)
+    await host.store("s", consistency="eventual").put("first", 1)
     assert await shell.run("store", "put", "s", "k", "1", "--json") == 0
     options = (f"--session={json.loads(shell.out)['session']}", "--request-id=once", "--json")
     assert await shell.run("store", "promote", "s", "k", *options) == 0

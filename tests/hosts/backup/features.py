@@ -122,7 +122,10 @@ class Features:
     async def _stores(self, writer, reader, now, size):
         for replicas in REPLICAS:
             name, kept, wait_for = f"store{replicas}", self._kept(replicas), min(replicas, size)
-            store, seen = (host.store(name, replicas=replicas) for host in (writer, reader))
+            store, seen = (
+                host.store(name, replicas=replicas, consistency="eventual")
+                for host in (writer, reader)
+            )
             for number in self.rounds:
                 assert await seen.get(f"strong {number}", level="linearizable") == number
                 assert await seen.get(f"deleted {number}") is None

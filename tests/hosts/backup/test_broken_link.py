@@ -24,7 +24,11 @@ def finish(world, machine, work):
 def test_a_backup_is_complete_or_names_the_hosts_whose_updates_it_lacks(broken, missing):
     async def write(host, keys):
         for key in keys:
-            await host.store("single", replicas=1).or_set(key).add(f"value of {key}")
+            await (
+                host.store("single", replicas=1, consistency="eventual")
+                .or_set(key)
+                .add(f"value of {key}")
+            )
 
     world = World(1, 3)
     with world.isolated():

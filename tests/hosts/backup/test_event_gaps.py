@@ -15,7 +15,10 @@ LOGS = 24
 
 
 def logs_of(host):
-    return [host.store("single", replicas=1).events(f"log {number}") for number in range(LOGS)]
+    return [
+        host.store("single", replicas=1, consistency="eventual").events(f"log {number}")
+        for number in range(LOGS)
+    ]
 
 
 async def logs_that_show_a_new_event(folder, procedure):

@@ -88,7 +88,7 @@ def test_no_host_starts_from_a_folder_that_was_not_finished_and_it_can_be_made_a
         assert not [path for path in found if path.stat().st_mode & 0o077], "its owner's alone"
         async with Host("a", data=tmp_path / "a", **FAST) as host:
             await host.ready(10)
-            assert await host.store("carts").get("x") == "tea"
+            assert await host.store("carts", consistency="eventual").get("x") == "tea"
 
     run_real(scenario())
 
@@ -101,7 +101,7 @@ async def test_data_that_exceeds_one_message_comes_in_parts(
 
     async with Cluster.local(3, **FAST) as cluster:
         a = cluster.hosts["a"]
-        store = a.store("rare", replicas=1)
+        store = a.store("rare", replicas=1, consistency="eventual")
         for number in range(30):
             await store.put(f"k{number}", f"{number} " * 700)
         info = await a.backup(tmp_path / "all.backup")
@@ -111,4 +111,7 @@ async def test_data_that_exceeds_one_message_comes_in_parts(
     async with Host("one", data=alone, **FAST) as host:
         await host.ready(10)
         for number in range(30):
-            assert await host.store("rare").get(f"k{number}") == f"{number} " * 700
+            assert (
+                await host.store("rare", consistency="eventual").get(f"k{number}")
+                == f"{number} " * 700
+            )

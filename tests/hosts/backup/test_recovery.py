@@ -19,7 +19,7 @@ async def test_a_doubted_copy_of_a_lost_hosts_folder_can_go_on_alone(tmp_path: P
     async with Cluster.local(3, folder=tmp_path / "old", **FAST) as old:
         a, b, _ = old.hosts.values()
         await a.kv.put("ann", 1)
-        await b.store("carts").put("ann", 2, wait_for=3)
+        await b.store("carts", consistency="eventual").put("ann", 2, wait_for=3)
         group = a.configuration.group
         with pytest.raises(WrongDataFolder, match="in use"):
             quorate.recover(old.folder / "a")
@@ -40,8 +40,8 @@ async def test_a_doubted_copy_of_a_lost_hosts_folder_can_go_on_alone(tmp_path: P
         assert host.configuration.voters == ("a",)
         assert host.configuration.group not in ("", group)
         assert await host.kv.get("ann") == 1
-        assert await host.store("carts").get("ann") == 2
-        await host.store("carts").put("ann", 3, consistency="strong")
+        assert await host.store("carts", consistency="eventual").get("ann") == 2
+        await host.store("carts", consistency="eventual").put("ann", 3, consistency="strong")
     with pytest.raises(UsageError, match="it is the only voter of its group"):
         quorate.recover(copy)
 

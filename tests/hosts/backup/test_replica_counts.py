@@ -20,14 +20,14 @@ async def test_a_new_store_with_one_replica_is_complete(when, tmp_path, monkeypa
 
         async def fill():
             for key in KEYS:
-                await b.store("single", replicas=1).put(key, key)
+                await b.store("single", replicas=1, consistency="eventual").put(key, key)
 
         async def fill_first(making, hosts, method):
             monkeypatch.undo()
             await fill()
             return await from_all(making, hosts, method)
 
-        await a.store("first").put("k", 1, wait_for=3)
+        await a.store("first", consistency="eventual").put("k", 1, wait_for=3)
         if when == "before":
             await fill()
         else:
@@ -35,4 +35,4 @@ async def test_a_new_store_with_one_replica_is_complete(when, tmp_path, monkeypa
         await a.backup(file)
     quorate.restore(file, [tmp_path / "new" / "a"], peers={"a": free_addresses(1)[0]})
     async with quorate.Cluster.local(1, folder=tmp_path / "new", timeout_s=30) as cluster:
-        assert await cluster.hosts["a"].store("single").keys() == KEYS
+        assert await cluster.hosts["a"].store("single", consistency="eventual").keys() == KEYS

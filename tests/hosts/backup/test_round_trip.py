@@ -36,7 +36,10 @@ async def fill(a: Host, b: Host, c: Host) -> None:
     await b.kv.put("on/lease", 1, lease=lease.id)
     await b.registry.register("printer", "b", {"floor": 2})
     for name, replicas, resolver in (("carts", 3, "lww"), ("pairs", 2, "siblings")):
-        stores = [host.store(name, replicas=replicas, resolver=resolver) for host in (a, b, c)]
+        stores = [
+            host.store(name, replicas=replicas, resolver=resolver, consistency="eventual")
+            for host in (a, b, c)
+        ]
         for number in range(KEYS):
             await stores[number % 3].put(f"k{number}", {"qty": number})
         await stores[0].delete("k5")
@@ -44,7 +47,7 @@ async def fill(a: Host, b: Host, c: Host) -> None:
         await asyncio.gather(*(store.put("torn", n) for n, store in enumerate(stores)))
         await stores[1].pn_counter("likes").increment(5)
         await stores[2].or_set("tags").add("red")
-    log = b.store("carts").events("order:7")
+    log = b.store("carts", consistency="eventual").events("order:7")
     for number in range(25):
         await log.append({"line": number}, by="ann")
     basket = await c.agents.start(Basket, "basket:1")
@@ -57,12 +60,12 @@ async def all_of(host: Host) -> dict[str, Any]:
     found: dict[str, Any] = {
         "kv": await host.kv.range(""),
         "names": await host.registry.list("printer"),
-        "events": await host.store("carts").events("order:7").read(),
-        "likes": await host.store("pairs").pn_counter("likes").value(),
-        "tags": await host.store("pairs").or_set("tags").value(),
+        "events": await host.store("carts", consistency="eventual").events("order:7").read(),
+        "likes": await host.store("pairs", consistency="eventual").pn_counter("likes").value(),
+        "tags": await host.store("pairs", consistency="eventual").or_set("tags").value(),
     }
     for name in ("carts", "pairs"):
-        store = host.store(name)
+        store = host.store(name, consistency="eventual")
         keys = await store.keys()
         found[name] = [(await store.get_entry(key))._replace(host="") for key in keys]
         found[f"{name} deleted"] = await store.get("k5")
@@ -76,7 +79,7 @@ async def conflicts_at(*hosts: Host) -> set[tuple[Any, ...]]:
         (name, met.key, met.at_ms, met.winner, tuple(met.losers), met.reason)
         for host in hosts
         for name in ("carts", "pairs")
-        async for met in host.store(name).conflicts(follow=False)
+        async for met in host.store(name, consistency="eventual").conflicts(follow=False)
     }
 
 

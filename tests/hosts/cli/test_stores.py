@@ -57,7 +57,7 @@ async def test_a_key_is_written_and_read_with_its_receipt_and_session(
     words = ("store", "put", "carts", "ann b", '{"qty": 2}')
     assert await shell.run(*words, "--consistency", "strong", "--session", "") == 0
     first, second = shell.out.splitlines()
-    written = (await host.store("carts").get_entry("ann b")).version
+    written = (await host.store("carts", consistency="eventual").get_entry("ann b")).version
     version, epoch = (
         f"{written.actor}:{written.seq}",
         host.runtime.stores.replica.placement.ring.epoch,
@@ -95,7 +95,7 @@ async def test_siblings_and_conflicts_are_shown_with_where_to_go_on(
         assert sorted(shell.out.splitlines()[-2:]) == ["sibling: 1", "sibling: 2"]
         assert await shell.run("store", "list") == 0
         assert shell.out.splitlines()[1].split() == ["carts", "siblings", "3", "2", "1"]
-        conflict = await anext(host.store("carts").conflicts())
+        conflict = await anext(host.store("carts", consistency="eventual").conflicts())
         assert await shell.run("store", "conflicts", "carts") == 0
         assert shell.out.splitlines()[1].split()[2:5] == ["ann", "siblings", conflict.reason]
         after = urlsafe_b64encode(conflict.position).decode()

@@ -56,7 +56,7 @@ async def load(client: quorate.Client) -> AsyncIterator[list[int]]:
         assert await (await queue.put(number)) == 2 * number
 
     async def store(number: int) -> None:
-        await client.store("s").put("k", number)
+        await client.store("s", consistency="eventual").put("k", number)
 
     async def lock(number: int) -> None:
         async with client.lock("turn"):

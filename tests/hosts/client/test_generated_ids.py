@@ -12,7 +12,7 @@ pytestmark = pytest.mark.processes
 async def test_a_client_releases_its_generated_ids_and_no_others():
     async with connected() as (host, client):
         await until(lambda: host.runtime.group.machine.command_version >= 8)
-        store, topic = client.store("carts"), client.topic("news")
+        store, topic = client.store("carts", consistency="eventual"), client.topic("news")
         local_ids = host.runtime.stores.request_handler.request_ids
 
         def use():

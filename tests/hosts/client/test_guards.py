@@ -147,7 +147,7 @@ async def test_host_only_features_are_refused_with_an_explanation() -> None:
             await client.agents.get("tests.hosts.client.cluster_support:Other", "x").note()
         for act in (
             client.agents.count,
-            lambda: client.store("s").local,
+            lambda: client.store("s", consistency="eventual").local,
             lambda: client.cache("c"),
         ):
             with pytest.raises(quorate.UsageError, match="is for hosts"):

@@ -71,8 +71,8 @@ async def topics(one: Client) -> None:
     assert (await anext(watch)).value == tea
     assert (await anext(topic.watch("tea.*", after=watch.cursor))).subject == "tea.2"
     assert ((await topic.info())["ttl"], await topic.forget("nobody")) == (9000, False)
-    await one.store("items", type=Item).put("k", tea)
-    assert await one.store("items", type=Item).get("k") == tea
+    await one.store("items", type=Item, consistency="eventual").put("k", tea)
+    assert await one.store("items", type=Item, consistency="eventual").get("k") == tea
 
 
 async def holding(one: Client) -> None:
@@ -223,7 +223,7 @@ async def runs(one: Client) -> None:
 
 
 async def stores(one: Client) -> None:
-    store = one.store("carts", replicas=1)
+    store = one.store("carts", replicas=1, consistency="eventual")
     async with one.session() as session:
         before = session.token
         receipt, _ = await asyncio.gather(

@@ -44,7 +44,7 @@ async def test_nothing_that_a_client_holds_misleads_it(tmp_path, disaster):
         await site.checkpoint()
         await write_what_is_lost(site)
         flags, session = await client.kv.follow("flags/"), client.session()
-        await client.store("carts").put("ann", "lost", session=session)
+        await client.store("carts", consistency="eventual").put("ann", "lost", session=session)
         numbers = client.kv.sequence("ids", block=10)
         given = [await numbers.next() for _ in range(15)]
         await client.limit("api", 1000, per=0.1).take(1)
@@ -69,8 +69,15 @@ async def test_nothing_that_a_client_holds_misleads_it(tmp_path, disaster):
                 await holder
         assert "restored, recovered or wiped" in lease.lost
         with pytest.raises(StaleReplica, match="has been reset"):
-            await client.store("carts").get("ann", level="session", session=session)
-        assert await client.store("carts").get("ann", level="session", session=session) is None
+            await client.store("carts", consistency="eventual").get(
+                "ann", level="session", session=session
+            )
+        assert (
+            await client.store("carts", consistency="eventual").get(
+                "ann", level="session", session=session
+            )
+            is None
+        )
         assert await numbers.next() > given[-1]
         assert await site.host.kv.sequence("ids").next() > await numbers.next()
         await client.limit("api").take(1000)

@@ -148,11 +148,16 @@ def test_state_conflicts_and_dead_letters_say_that_more_exist(monkeypatch):
         for host in (a, b):
             host.agents.register(Holder)
             await host.agents.ready(30)
-            await host.store("s").put("ready", 1, wait_for=2)
+            await host.store("s", consistency="eventual").put("ready", 1, wait_for=2)
         agent = await a.agents.start(Holder, "holder")
         for name in NAMES:
             await agent.keep(name)
-            await asyncio.gather(*(h.store("s").put(name, TEXT + h.id, wait_for=2) for h in (a, b)))
+            await asyncio.gather(
+                *(
+                    h.store("s", consistency="eventual").put(name, TEXT + h.id, wait_for=2)
+                    for h in (a, b)
+                )
+            )
         for side in (a, b, client):
             state = await side.agents.inspect("holder")
             assert (list(state["keys"]), state["more"]) == (NAMES[:3], True)
@@ -160,7 +165,9 @@ def test_state_conflicts_and_dead_letters_say_that_more_exist(monkeypatch):
             a.agents.get("nobody").tell.keep("k")
         with pytest.raises(quorate.AgentNotFound):  # it is answered after the tells
             await a.agents.get("nobody").keep("k")
-        expected = [one.key async for one in a.store("s").conflicts(follow=False)]
+        expected = [
+            one.key async for one in a.store("s", consistency="eventual").conflicts(follow=False)
+        ]
         async with aiohttp.ClientSession(f"http://{a.admin_address}") as http:
             body, keys = {"more": True, "next": ""}, []
             while body["more"]:

@@ -44,7 +44,7 @@ async def test_the_client_follows_the_leader_under_load():
         client = quorate.connect(follower.admin_address, prefer_leader=True, **PATIENT)
         async with client, client.lock("held"), load(client) as rounds:
             await until(lambda: client.statistics()["host"] == leader.id)
-            store, session = client.store("own"), client.session()
+            store, session = client.store("own", consistency="eventual"), client.session()
             for number in range(2):
                 await store.put("k", number, consistency="eventual", session=session)
                 await move(cluster, client)

@@ -34,7 +34,7 @@ async def test_the_work_of_all_hosts_is_added_up_and_then_forgotten(monkeypatch)
         await c.kv.put("before", 1)
         assert (await totals())[0]["commits"] == 0, "a simulation samples only on request"
         await agent.many(2)
-        await c.store("prices").put("tea", 3)
+        await c.store("prices", consistency="eventual").put("tea", 3)
         await b.queue("mail").put(1)
         await (await anext(c.queue("mail").take())).done()
         await pause(2)

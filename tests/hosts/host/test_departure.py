@@ -67,7 +67,7 @@ async def busy_host(size, *, job_s=0, steps_s=(), grace=None, role="leader"):
             member.agents.register(Reports)
             await member.agents.ready()
         await wait(1)
-        await host.store("notes").put("key", 1)
+        await host.store("notes", consistency="eventual").put("key", 1)
         worker = asyncio.create_task(host.queue("exports").work(work, grace=grace))
         if job_s:
             await host.queue("exports").put(job_s)

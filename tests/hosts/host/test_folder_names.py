@@ -46,7 +46,7 @@ class Names:
 async def acknowledge_all_over(data: Path) -> None:
     async with Host.open(data, **FAST) as host:
         await host.kv.put("k", 1)
-        await host.store("s").put("k", 1)
+        await host.store("s", consistency="eventual").put("k", 1)
 
 
 def test_every_name_is_on_the_disk_before_the_first_acknowledgement(

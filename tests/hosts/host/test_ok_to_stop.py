@@ -119,7 +119,7 @@ async def test_the_first_host_passes_its_keys_to_new_members_before_it_stops(clu
     answer = await first.ok_to_stop(timeout=0.05)
     assert "keys_moving" in [problem.kind for problem in answer.problems]
     await cluster.stop_host("a")
-    store = cluster.hosts["c"].store("notes")
+    store = cluster.hosts["c"].store("notes", consistency="eventual")
     assert [await store.get(key) for key in KEYS] == KEYS
     assert not warnings(first)
 
@@ -142,7 +142,7 @@ async def crash_after_growing(cluster):
     survivor = cluster.hosts["c"]
     survivor.agents.register(Tally)
     assert await survivor.agents.get(Tally, "tally").options(retry=10, timeout=30).add() == 2
-    assert [await survivor.store("notes").get(key) for key in KEYS] == KEYS
+    assert [await survivor.store("notes", consistency="eventual").get(key) for key in KEYS] == KEYS
 
 
 def test_the_first_host_may_crash_as_soon_as_two_voters_are_added():
@@ -237,7 +237,7 @@ def test_a_stop_waits_while_a_long_move_advances(monkeypatch):
     async def test(cluster):
         first, now = cluster.hosts["a"], asyncio.get_running_loop().time
         for key in KEYS:
-            await first.store("notes").put(key, bytes(200_000))
+            await first.store("notes", consistency="eventual").put(key, bytes(200_000))
         await grow(cluster, timeout=SHORT_S)
         began = now()
         await cluster.stop_host("a")
@@ -258,7 +258,8 @@ async def test_updates_of_a_dead_host_count_until_it_returns_or_is_removed(
         dying.runtime.mesh, "send", lambda peer, *rest: peer == "b" and send(peer, *rest)
     )
     await asyncio.gather(
-        *(dying.store("notes").put(key, 2, timeout=0.2) for key in KEYS), return_exceptions=True
+        *(dying.store("notes", consistency="eventual").put(key, 2, timeout=0.2) for key in KEYS),
+        return_exceptions=True,
     )
     await pause(0.1)
     await cluster.kill("e")

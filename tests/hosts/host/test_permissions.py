@@ -37,7 +37,7 @@ async def use(folder: Path) -> list[Path]:
         await host.ready()
         await host.kv.put("salaries/ann", 1)
         await host.snapshot()
-        await host.store("carts").put("ann", 1)
+        await host.store("carts", consistency="eventual").put("ann", 1)
         assert not close_to_others(folder, OURS).shared, "OURS has all that a host makes"
         return open_to_others(folder)
 

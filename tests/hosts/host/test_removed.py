@@ -18,7 +18,7 @@ async def says_so(host):
     for call in (
         lambda: host.kv.put("key", 1),
         lambda: host.kv.get("key"),
-        lambda: host.store("notes").put("key", 1),
+        lambda: host.store("notes", consistency="eventual").put("key", 1),
         lambda: host.queue("mail").put(1),
         lambda: host.agents.start(Cart, "cart"),
         lambda: host.ready(1),
@@ -38,7 +38,7 @@ async def says_so(host):
 async def test_a_removed_host_says_so_until_it_is_added_again(cluster, /, count, role, when):
     await serve(*cluster.hosts.values())
     leader = await cluster.leader()
-    await leader.store("notes").put("key", 0)
+    await leader.store("notes", consistency="eventual").put("key", 0)
     member, follower, *_ = (host for host in cluster.hosts.values() if host is not leader)
     removed = leader if role == "leader" else follower
     if when == "down":

@@ -28,7 +28,7 @@ class Splitting(Pausing):
 
 
 def calls_of(host: Host) -> dict[str, Callable[[], Awaitable[Any]]]:
-    store = host.store("s")
+    store = host.store("s", consistency="eventual")
 
     def each(call: Callable[[str], Awaitable[Any]]) -> Callable[[], Awaitable[Any]]:
         return lambda: asyncio.gather(*map(call, KEYS))
@@ -86,8 +86,8 @@ async def prepare(cluster: VirtualCluster) -> None:
         first.agents.register(cls)
         await first.agents.start(cls, cls.__name__.lower())
     for key in KEYS:
-        await first.store("s").put(key, 1, wait_for=3)
-    await first.store("s").put("strong", 1, consistency="strong")
+        await first.store("s", consistency="eventual").put(key, 1, wait_for=3)
+    await first.store("s", consistency="eventual").put("strong", 1, consistency="strong")
     await first.topic("t").publish("subject", 0, consistency="strong")
     await asyncio.sleep(2)  # tidy-ok: virtual time
 
@@ -137,7 +137,7 @@ async def test_a_host_that_starts_in_a_minority_applies_its_policies_in_time() -
             await cluster.kill(name)
         host = await cluster.restart("c")
         host.agents.register(Splitting)
-        store = host.store("s")
+        store = host.store("s", consistency="eventual")
         options: dict[str, Any] = {"consistency": "strong", "timeout": 1}
         calls = [
             store.put("eventual", 1),
@@ -171,11 +171,15 @@ async def test_a_host_that_is_cut_off_just_after_its_start_refuses_at_once() -> 
 
 @pytest.mark.quorate(hosts=3, virtual=True)
 async def test_a_call_waits_for_the_election_that_a_late_peer_makes_possible(quorate_cluster):
-    await quorate_cluster.hosts["a"].store("s").put("key", 0, consistency="strong")
+    await (
+        quorate_cluster.hosts["a"]
+        .store("s", consistency="eventual")
+        .put("key", 0, consistency="strong")
+    )
     for name in "abc":
         await quorate_cluster.stop(name)
     await quorate_cluster.start("a")
-    store = quorate_cluster.hosts["a"].store("s")
+    store = quorate_cluster.hosts["a"].store("s", consistency="eventual")
     write = asyncio.ensure_future(store.put("key", 1, consistency="strong", timeout=20))
     await asyncio.sleep(1.5)  # tidy-ok: virtual time
     await quorate_cluster.start("b")

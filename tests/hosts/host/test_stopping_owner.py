@@ -16,7 +16,7 @@ from tests.scenarios import run_scenario
 
 async def restart_owner_under_load() -> None:
     async with VirtualCluster.local(3) as cluster:
-        store = cluster.hosts["a"].store("s", replicas=1)
+        store = cluster.hosts["a"].store("s", replicas=1, consistency="eventual")
         await pause(2)  # until all hosts own keys
         owners = {(await store.put(f"k{n}", 0)).replicas: f"k{n}" for n in range(12)}
         key = owners["b",]

@@ -87,7 +87,7 @@ async def scrape_busy_hosts(folder):
         a.agents.register(Echo)
         await a.agents.ready(120)
         await a.agents.get(Echo, "echo").options(retry=20).ping()
-        await a.store("carts").put("ann", 1, retry=20)
+        await a.store("carts", consistency="eventual").put("ann", 1, retry=20)
         await a.queue("ocr").put(1, retry=20)
         await a.snapshot()
         a.cache("prices")

@@ -55,8 +55,11 @@ def by_key(report: dict[str, Any]) -> dict[str, dict[str, Any]]:
 async def test_both_sides_report_a_partition_and_its_heal() -> None:
     async with VirtualCluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
-        carts = {host.id: host.store("carts") for host in (a, b, c)}
-        lists = {host.id: host.store("lists", resolver="siblings") for host in (a, b, c)}
+        carts = {host.id: host.store("carts", consistency="eventual") for host in (a, b, c)}
+        lists = {
+            host.id: host.store("lists", resolver="siblings", consistency="eventual")
+            for host in (a, b, c)
+        }
         for key in ("ann", "bob"):
             await carts["a"].put(key, 0, wait_for=3)
         baseline = await whole([a, b, c])
@@ -97,7 +100,7 @@ async def test_a_conflict_that_another_host_resolved_is_reported_with_its_winner
     """b reaches c long before a does, and the digests that it compares with a bring the result."""
     async with VirtualCluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
-        carts = {host.id: host.store("carts") for host in (a, b, c)}
+        carts = {host.id: host.store("carts", consistency="eventual") for host in (a, b, c)}
         await carts["a"].put("ann", 0, wait_for=3)
         baseline = await whole([a, b, c])
         cut(c, [a, b])

@@ -34,7 +34,7 @@ async def test_a_spoke_writes_and_is_ready_until_its_leader_loses_the_majority(s
         await asyncio.sleep(2)  # tidy-ok: virtual time
         for number in range(15):
             assert await leader.agents.get("writer").write() == spoke.id
-            await spoke.store("s").put("k", number, consistency="strong")
+            await spoke.store("s", consistency="eventual").put("k", number, consistency="strong")
             assert spoke.status()["ready"]
             await asyncio.sleep(1)  # tidy-ok: virtual time
 
@@ -44,7 +44,7 @@ async def test_a_spoke_writes_and_is_ready_until_its_leader_loses_the_majority(s
         await asyncio.sleep(3)  # tidy-ok: virtual time
         assert not spoke.status()["ready"]
         with pytest.raises(quorate.NoQuorum):
-            await spoke.store("s").put("k", 0, consistency="strong")
+            await spoke.store("s", consistency="eventual").put("k", 0, consistency="strong")
 
 
 @pytest.mark.runner(run=run)
@@ -60,4 +60,4 @@ async def test_a_follower_in_a_minority_with_its_leader_is_cut_off_at_once() -> 
             await asyncio.sleep(0.05)  # tidy-ok: virtual time
             assert not follower.status()["ready"]
             with pytest.raises(quorate.NoQuorum):
-                await follower.store("s").put("k", 0, consistency="strong")
+                await follower.store("s", consistency="eventual").put("k", 0, consistency="strong")

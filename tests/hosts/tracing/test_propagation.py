@@ -61,7 +61,11 @@ async def through_everything():
             await one.tick(after=0.1)
             assert await two.record() == [["order-7", TRACE]]
             for level in ("strong", "eventual"):
-                await a.store("orders").events("7").append(level, consistency=level)
+                await (
+                    a.store("orders", consistency="eventual")
+                    .events("7")
+                    .append(level, consistency=level)
+                )
                 await a.topic("orders").publish(level, 1, consistency=level)
             await one.publish()
             await one.later("reminder", after=2)
@@ -78,7 +82,7 @@ async def through_everything():
             see("taken")
         with quorate.traced(await anext(a.topic("orders").watch(after=0))):
             see("watched")
-        events = await cluster.hosts["c"].store("orders").events("7").read()
+        events = await cluster.hosts["c"].store("orders", consistency="eventual").events("7").read()
         assert [(one.correlation_id, one.traceparent[3:35]) for one in events] == [ORDER[:2]] * 2
         with quorate.traced(events[0]):
             see("event")

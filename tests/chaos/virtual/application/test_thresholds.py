@@ -317,7 +317,11 @@ def test_a_deploy_of_two_hosts_may_fail_calls():
     async def scenario():
         for number in range(40):
             with suppress(quorate.Unavailable):
-                await run.hosts["a"].store("s").put("key", number, consistency="strong")
+                await (
+                    run.hosts["a"]
+                    .store("s", consistency="eventual")
+                    .put("key", number, consistency="strong")
+                )
             await asyncio.sleep(0.2)
 
     with simulated("deploys", hosts=2) as run:

@@ -220,7 +220,10 @@ def test_a_host_that_is_not_an_owner_fetches_only_the_field(monkeypatch):
 
     async def scenario():
         async with VirtualCluster.local(2, **FAST) as cluster:
-            maps = [host.store("s", replicas=1).or_map("m") for host in cluster.hosts.values()]
+            maps = [
+                host.store("s", replicas=1, consistency="eventual").or_map("m")
+                for host in cluster.hosts.values()
+            ]
             for number in range(50):
                 await maps[0].put(f"field {number}", number)
             assert [await fields["field 7"].value() for fields in maps] == [7, 7]
