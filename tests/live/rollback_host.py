@@ -19,13 +19,13 @@ def crash_at(number):
     from quorate.core.group.command_versions import CommandVersions
     from quorate.core.storage.lmdb_engine import LmdbEngine
     from quorate.core.storage.redo_engine import RedoEngine
-    from quorate.core.version import COMMAND_VERSION
+    from quorate.core.version import COMMAND_VERSION_MIN
 
     left, use = None, CommandVersions.use
 
     def start_counting(self, version):
         nonlocal left
-        if left is None and version == COMMAND_VERSION:
+        if left is None and version >= COMMAND_VERSION_MIN:
             left = number
         use(self, version)
 

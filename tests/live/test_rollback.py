@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 import quorate
-from quorate.core.version import COMMAND_VERSION
+from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.core.wire.port_allocator import free_addresses
 from tests.live import rollback_host
 from tests.live.releases import COMMAND_VERSIONS, PREVIOUS, file_contents, run_python, source_tree
@@ -72,7 +72,7 @@ def test_an_older_folder_or_backup_is_raised_despite_a_limit(tmp_path, commit):
     quorate.restore(backup, [restored], peers={"a": free_addresses(1)[0]})
     for data, jobs in ((folder, ["1", "2", "3"]), (restored, ["1", "3"])):
         upgraded = run(ROOT, data, "3", settings=settings)
-        assert (upgraded["version"], upgraded["jobs"]) == (COMMAND_VERSION, jobs)
+        assert (upgraded["version"], upgraded["jobs"]) == (COMMAND_VERSION_MIN, jobs)
         assert is_refused(old, data)
 
 

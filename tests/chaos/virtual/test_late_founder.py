@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.command_versions import COMMANDS, CommandVersions
 from quorate.core.version import COMMAND_VERSION, PREVIOUS_RELEASE
-from tests.scenarios import FAST, lower_floor
+from tests.scenarios import FAST
 
 
 @asynccontextmanager
@@ -17,8 +17,7 @@ async def two_of_three():
         yield cluster
 
 
-async def test_a_new_cluster_starts_at_the_current_version_and_admits_the_late_host(monkeypatch):
-    lower_floor(monkeypatch, COMMAND_VERSION - 1)
+async def test_a_new_cluster_starts_at_the_current_version_and_admits_the_late_host():
     async with two_of_three() as cluster:
         await cluster.hosts["b"].kv.put("key", 1, retry=3)
         await asyncio.sleep(1)

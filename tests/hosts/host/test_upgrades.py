@@ -1,7 +1,4 @@
-"""Postponing and finalizing an upgrade, in virtual time. `tests/live/` has the real releases.
-
-This release has the command version of the previous one, so most tests lower the floor by one.
-"""
+"""Postponing and finalizing an upgrade, in virtual time. `tests/live/` has the real releases."""
 
 import pytest
 
@@ -12,15 +9,13 @@ from quorate.core.wire.peer_metadata import checked
 from quorate.hosts.api.formatting import tables
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.host.support import on_cluster
-from tests.scenarios import lower_floor
 
 FORMER = COMMAND_VERSION - 1
 
 
 @pytest.fixture
 def old_hosts(monkeypatch):
-    """Lower the floor, and return the set of hosts that announce only `FORMER`."""
-    lower_floor(monkeypatch, FORMER)
+    """Return the set of hosts that announce only `FORMER`."""
     announcement, old = CommandVersions.announcement, set()
 
     def announce(self):
