@@ -6,22 +6,20 @@ allow stale reads. Values are opaque bytes here.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from quorate.consistency.store.catalog import Catalog
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.group import Group
+from quorate.core.group.read_modify_write import CONFLICTS_MAX, UpdateTarget, WriteExtender
+from quorate.core.group.shared_updates import link_command
 from quorate.core.group.submitter import Applied
 from quorate.core.machine import commands, results
 from quorate.core.machine.limits import IDS_MAX
-from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.machine.timestamped_records import encode_stamped, read_stamped
 from quorate.core.machine.write_batch import EVENT_FIELDS, STORE_PREFIX
-from quorate.core.retry import backoff_s
 
-BACKOFF_FIRST_S = 0.002
-BACKOFF_MAX_S = 0.1
 NEVER_WRITTEN = 0
 ABSENT_KEYS_MAX = 16_384
 """How many keys without a strong record a host remembers, in all stores together."""
@@ -66,6 +64,16 @@ class StrongWrite(NamedTuple):
     stamp: int
 
 
+def write_of(store: str, key: str, applied: Applied) -> StrongWrite | None:
+    """Return a command's write, or None if its compare failed. Raises any other refusal."""
+    index, term, answer = applied
+    if not results.is_failed(answer):
+        return StrongWrite(term, index, *answer[1:])
+    if results.failure_code(answer) != "compare_failed":
+        raise_refusal(store, key, answer)
+    return None
+
+
 class StrongPlane:
     """The strong records of all stores, as one host sees them.
 
@@ -77,7 +85,7 @@ class StrongPlane:
     def __init__(self, group: Group, new_stamp: Callable[[int], int], catalog: Catalog) -> None:
         self._catalog = catalog
         self._group = group
-        self._new_stamp = new_stamp
+        self.new_stamp = new_stamp
         self._populated: set[str] = set()
         self._empty: set[str] = set()
         """The stores that had no record at the checked log index and revision."""
@@ -206,12 +214,13 @@ class StrongPlane:
 
         If `version` is 0 or more, raises `Refused` unless the key has exactly that version.
         """
+        new_stamp = self.new_stamp(stamp or floor)  # refuses a stamp that is too far ahead
         index, term, answer = await self.propose(
-            store, key, value, floor, version, timeout_s, request_id, stamp=stamp
+            store, key, value, stamp or new_stamp, version, timeout_s, request_id
         )
         if results.is_failed(answer):
             raise_refusal(store, key, answer)
-        return StrongWrite(term, index, answer[1], answer[2])
+        return StrongWrite(term, index, *answer[1:])
 
     async def update(
         self,
@@ -222,74 +231,91 @@ class StrongPlane:
         floor: Callable[[], int] = lambda: 0,
         timeout_s: float,
         request_id: str = "",
+        on_progress: Callable[[], float] = lambda: 0.0,
+        add_writes: WriteExtender = lambda write, _: write,
     ) -> StrongWrite:
         """Apply `change` by compare-and-set, retrying on conflict until the deadline.
 
         The first attempt uses this host's copy; the compare detects if it is stale. The group
         stores the result of each attempt under the request ID. A repeated request therefore ends
         with the same write, and does not call `change` for attempts that were already made.
+        `on_progress` and `add_writes`, which gets the attempt's stamp, are as for `kv`'s `change`.
 
         Raises `NotCommitted` if every attempt conflicts. Exceptions from `change` propagate.
         """
         clock = self._group.clock
         until = clock.monotonic() + timeout_s
-        record, tries, is_current = self.peek(store, key), 0, False
-        if request_id:
-            await self._group.read_point("linearizable", timeout_s)
+
+        def left() -> float:
+            return max(0.0, until - clock.monotonic())
+
+        tries, is_current = 0, bool(request_id)
+        record = await self.read(store, key, left()) if is_current else self.peek(store, key)
         while True:
-            thing = thing_of(store, key, tries)
-            done = bool(request_id) and self._group.once.is_done(thing, request_id)
             value, version = None, IDS_MAX  # never matches; only fetches the stored result
-            if not done:
+            if not (
+                request_id and self._group.once.is_done(thing_of(store, key, tries), request_id)
+            ):
                 try:
                     value, version = change(record.value), record.version
                 except Exception:
-                    if is_current or tries:
+                    if is_current:
                         raise
                     # No compare will show whether the error came from a stale copy.
-                    left = max(until - clock.monotonic(), 0)
-                    stale, record, is_current = record, await self.read(store, key, left), True
+                    stale, record, is_current = record, await self.read(store, key, left()), True
                     self._catalog.refuse_deleted(store)
                     if record == stale:
                         raise
                     continue
-            left = until - clock.monotonic()
-            index, term, answer = await self.propose(
-                store, key, value, floor(), version, max(left, 0), request_id, tries
-            )
-            if not results.is_failed(answer):
-                return StrongWrite(term, index, answer[1], answer[2])
-            if results.failure_code(answer) != "compare_failed":
-                results.raise_for(answer, f"store {store!r}, key {key!r}")
+            stamp = self.new_stamp(floor())
+            write = self.propose(store, key, value, stamp, version, left(), request_id, tries)
+            applied = await add_writes(write, max(stamp, record.stamp + 1))
+            if tries < CONFLICTS_MAX:
+                until = max(until, clock.monotonic() + on_progress())
+            if written := write_of(store, key, applied):
+                return written
             self._counts["conflicts"] += 1
-            if tries:
-                await self._pause(tries, until - clock.monotonic())
             tries += 1
-            left = until - clock.monotonic()
-            if left <= 0:
+            if not left():
                 raise NotCommitted(
                     f"store {store!r}, key {key!r}: other writers won all {tries} attempts before "
                     "the deadline; nothing was changed"
                 )
-            record = await self.read(store, key, left)
+            if applied[0] > self.applied_index:  # this host's disk is full, so its state lags
+                await self._group.read_point("linearizable", left())
+            record, is_current = self.peek(store, key), True
+
+    async def link(
+        self, store: str, key: str, stamp: int, before: bytes, value: bytes, timeout_s: float
+    ) -> Applied:
+        """Write `value` with `stamp` if the record is `before` with the preceding stamp.
+
+        A version would not identify that record, because another host's write can take it. The
+        result has the form of `propose`'s.
+        """
+        records = encode_stamped(stamp - 1, before), encode_stamped(stamp, value)
+        command, size_bytes = link_command(UpdateTarget(STORE_PREFIX + store, key, 0), *records)
+        self._counts["writes"] += 1
+        index, term, answer = await self._group.propose(command, size_bytes, timeout_s)
+        if not results.is_failed(answer):
+            revision, held, puts = answer
+            answer = [revision, puts[0][0], stamp] if held else results.failed("compare_failed")
+        await self._catalog.check_write(store, (index, term, answer))
+        return index, term, answer
 
     async def propose(
         self,
         store: str,
         key: str,
         value: bytes | None,
-        floor: int,
+        stamp: int,
         version: int,
         timeout_s: float,
         request_id: str = "",
         tries: int = -1,
-        stamp: int = 0,
     ) -> Applied:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
-        new_stamp = self._new_stamp(stamp or floor)  # refuses a stamp that is too far ahead
-        command = commands.put_stamped(
-            key, value, stamp or new_stamp, STORE_PREFIX + store, version=version
-        )
+        command = commands.put_stamped(key, value, stamp, STORE_PREFIX + store, version=version)
         self._counts["writes"] += 1
         size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32
         if request_id:
@@ -301,11 +327,6 @@ class StrongPlane:
             applied = await self._group.propose(command, size_bytes, timeout_s)
         await self._catalog.check_write(store, applied)
         return applied
-
-    async def _pause(self, tries: int, left_s: float) -> None:
-        """Back off with jitter before the next attempt."""
-        wait_s = backoff_s(tries + 1, BACKOFF_FIRST_S, BACKOFF_MAX_S, 1 - self._group.rng.random())
-        await asyncio.sleep(max(0.0, min(left_s, wait_s)))
 
     def statistics(self) -> dict[str, object]:
         return {f"{name}_total": count for name, count in self._counts.items()}

@@ -53,6 +53,8 @@ class UpdateRequest(NamedTuple):
     """The retry policy. None within a single attempt, and for updates without an ID or retries."""
     start_from: StartFrom | None = None
     """See `Store.update`."""
+    has_timeout: bool = True
+    """False if `until` is only the default, which restarts while a key's queue advances."""
 
     @property
     def after(self) -> Past:

@@ -188,9 +188,10 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
                 have been applied.
         """
+        has_timeout = options.get("timeout") is not None
 
         def write(asked: UpdateRequest) -> Awaitable[Receipt]:
-            asked = asked._replace(start_from=check_start_from(start_from))
+            asked = asked._replace(start_from=check_start_from(start_from), has_timeout=has_timeout)
             return self._writes.update(key, fn, default, asked)
 
         return await self._write(check_key(key), options, write)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store import adoption
@@ -11,11 +12,21 @@ from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import REGISTER, View
-from quorate.consistency.strong_plane import NEVER_WRITTEN, StrongRecord, StrongWrite, thing_of
+from quorate.consistency.strong_plane import (
+    NEVER_WRITTEN,
+    StrongRecord,
+    StrongWrite,
+    thing_of,
+    write_of,
+)
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused, Siblings, WrongType
+from quorate.core.group.read_modify_write import Modify, UpdateTarget, WriteExtender
+from quorate.core.group.shared_updates import write_in_turn
+from quorate.core.group.submitter import Applied
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.ops import NO_VALUE
+from quorate.core.machine.write_batch import STORE_PREFIX
 
 
 class StrongWrites:
@@ -41,8 +52,21 @@ class StrongWrites:
             request_id=wanted.request_id,
         )
 
-    async def update(
-        self, key: str, function: Callable[[bytes | None], bytes], wanted: UpdateRequest
+    async def update(self, key: str, function: Modify, wanted: UpdateRequest) -> StrongWrite:
+        """Apply `function` to the key's value, after this host's earlier updates of the key."""
+        plane = self._plane
+        target = UpdateTarget(STORE_PREFIX + self._core.name, key, 0)
+        writer = _UpdateWriter(self, self._core, key, wanted)
+        timeout = plane.left(wanted.until) if wanted.has_timeout else None
+        return await write_in_turn(plane.group, target, writer, function, timeout)
+
+    async def update_now(
+        self,
+        key: str,
+        function: Modify,
+        wanted: UpdateRequest,
+        on_progress: Callable[[], float],
+        add_writes: WriteExtender,
     ) -> StrongWrite:
         """Apply `function` to the key's value. Its result replaces a weak write in one command."""
         core, plane = self._core, self._plane
@@ -75,6 +99,8 @@ class StrongWrites:
             floor=lambda: self._floor(key, wanted, remote),
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
+            on_progress=on_progress,
+            add_writes=add_writes,
         )
         written = StrongRecord(write.stamp, result, write.version)
         if ignored is not None and ignored.stamp <= write.stamp:  # a repeated request hides nothing
@@ -173,3 +199,36 @@ class StrongWrites:
                 f"{what}: {view.conflict}; put one value before it is {done}",
                 [codec.show_value(value, what) for value in view.siblings],
             )
+
+
+class _UpdateWriter(NamedTuple):
+    """The `KeyWriter` of a strong update. The stamps of a chain's records are consecutive."""
+
+    writes: StrongWrites
+    core: Keyspace
+    key: str
+    wanted: UpdateRequest
+
+    @property
+    def is_exclusive(self) -> bool:
+        """A chain has one starting value, which these options may choose differently."""
+        return bool(self.wanted.request_id or self.wanted.start_from or self.wanted.after.vector)
+
+    async def write(
+        self,
+        modify: Modify,
+        timeout: float | None,
+        on_progress: Callable[[], float],
+        add_writes: WriteExtender,
+    ) -> StrongWrite:
+        wanted = self.wanted._replace(until=self.core.plane.until(timeout))
+        return await self.writes.update_now(self.key, modify, wanted, on_progress, add_writes)
+
+    def link(
+        self, base: int, position: int, before: bytes, value: bytes, left_s: float
+    ) -> Awaitable[Applied]:
+        strong = self.core.plane.strong
+        return strong.link(self.core.name, self.key, base + position, before, value, left_s)
+
+    def result(self, applied: Applied) -> StrongWrite | None:
+        return write_of(self.core.name, self.key, applied)

@@ -148,7 +148,8 @@ class DirectWrites:
 
     async def _put_strongly(self, key: str, value: bytes, floor: int, seconds: float) -> Receipt:
         plane = self._plane
-        index, term, answer = await plane.strong.propose(self._name, key, value, floor, -1, seconds)
+        stamp = plane.strong.new_stamp(floor)
+        index, term, answer = await plane.strong.propose(self._name, key, value, stamp, -1, seconds)
         if answer[0] == FAILED:
             raise_refusal(self._name, key, answer)
         if self._holders[0] != index:
@@ -293,7 +294,9 @@ class Writes:
         try:
             await core.refuse_without_majority(key, wanted.until)
             share = plane.clock.monotonic() + plane.left(wanted.until) * STRONG_SHARE_RATIO
-            write = await attempt(wanted._replace(until=share) if degraded else wanted)
+            write = await attempt(
+                wanted._replace(until=share, has_timeout=True) if degraded else wanted
+            )
             return self._strong_receipt(wanted, write)
         except CUT_OFF as error:
             # A group that is only busy is no reason to weaken an update.

@@ -1,4 +1,4 @@
-"""Lets the `kv.update` calls of one process that wait for the same key share a commit.
+"""Lets one process's updates that wait for the same key, of `kv` or a store, share a commit.
 
 A caller that finds no other writes by itself. Those that arrive meanwhile wait, and their functions
 are then applied in order by a task that belongs to no caller, so cancelling one affects no other.
@@ -10,17 +10,23 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import Context, copy_context
 from copy import copy
 from functools import partial
 from itertools import pairwise
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from quorate.core.errors import OutcomeUnknown, Timeout, Unavailable
 from quorate.core.group.large_values import is_large
-from quorate.core.group.read_modify_write import Modify, UpdateResult, UpdateTarget, change
+from quorate.core.group.read_modify_write import (
+    Modify,
+    UpdateResult,
+    UpdateTarget,
+    WriteExtender,
+    change,
+)
 from quorate.core.group.submitter import Applied
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
@@ -41,8 +47,83 @@ PAUSE_WRITES: Final = 4
 the leader would win every compare.
 """
 
-Outcome = UpdateResult | BaseException | None
-"""None tells a caller to write by itself."""
+R_co = TypeVar("R_co", covariant=True)
+
+
+class KeyWriter(Protocol[R_co]):
+    """Makes the writes of one call, or of a chain that begins with that call."""
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Whether the call must write by itself."""
+        ...
+
+    async def write(
+        self,
+        modify: Modify,
+        timeout: float | None,
+        on_progress: Callable[[], float],
+        add_writes: WriteExtender,
+    ) -> R_co:
+        """Read, modify and write until the compare holds. See `change`."""
+        ...
+
+    def link(
+        self, base: int, position: int, before: bytes, value: bytes, left_s: float
+    ) -> Awaitable[Applied]:
+        """Replace `before` with `value`. `base` is what `write` has passed to `add_writes`."""
+        ...
+
+    def result(self, applied: Applied) -> R_co | None:
+        """Return the result of a write or a link, or None if it has lost its compare."""
+        ...
+
+
+class _KvWriter(NamedTuple):
+    group: GroupTransport
+    target: UpdateTarget
+    request_id: str | None
+    retry: Retry | int | None
+
+    @property
+    def is_exclusive(self) -> bool:
+        return self.request_id is not None or self.retry is not None
+
+    async def write(
+        self,
+        modify: Modify,
+        timeout: float | None,
+        on_progress: Callable[[], float],
+        add_writes: WriteExtender,
+    ) -> UpdateResult:
+        group, target, request_id, retry = self
+        return await change(
+            group, target, modify, timeout, request_id, retry, None, on_progress, add_writes
+        )
+
+    def link(
+        self, base: int, position: int, before: bytes, value: bytes, left_s: float
+    ) -> Awaitable[Applied]:
+        return self.group.propose(*link_command(self.target, before, value, lease=base), left_s)
+
+    def result(self, applied: Applied) -> UpdateResult | None:
+        index, term, answer = applied
+        revision, held, _ = results.raise_for(answer, f"change {self.target.key!r}")
+        return UpdateResult(term, index, revision, None) if held else None
+
+
+def link_command(
+    target: UpdateTarget, before: bytes, value: bytes, *, lease: int = 0
+) -> tuple[commands.Command, int]:
+    """Return the transaction that replaces `before` with `value`, and its size in bytes."""
+    ns, key, _ = target
+    operand = hash_reference(before) if len(before) > COMPARED_BYTES_MAX else before
+    compares = [
+        commands.compare(key, "value", "=", operand, ns),
+        commands.compare(key, "lease", "=", lease, ns),
+    ]
+    command = commands.txn(compares, [commands.put(key, value, lease, ns)])
+    return command, len(operand) + len(value) + 3 * len(key) + 64
 
 
 class _KeyQueue:
@@ -57,15 +138,21 @@ class _KeyQueue:
         self.advanced_at = float("-inf")
         self.refusal: Unavailable | None = None
 
-    async def write(self, callers: list[_Waiter], *args: Any, **options: Any) -> UpdateResult:
-        """Call `change` for `callers`, and record for all waiters whether the group answers."""
+    async def write(
+        self,
+        callers: list[_Waiter],
+        modify: Modify,
+        timeout: float | None,
+        add_writes: WriteExtender = lambda write, _: write,
+    ) -> Any:
+        """Write for `callers`, and record for all waiters whether the group answers."""
 
         def advance() -> float:
             self.advanced_at, self.refusal = self.group.clock.monotonic(), None
             return max(caller.left_s() for caller in callers)
 
         try:
-            return await change(self.group, self.target, *args, on_progress=advance, **options)
+            return await callers[0].writer.write(modify, timeout, advance, add_writes)
         except Exception as error:
             if not isinstance(error, Unavailable):  # a function's error is an answer too
                 advance()
@@ -77,10 +164,14 @@ class _KeyQueue:
 class _Waiter:
     """One call. `is_sent` is whether its write in a chain may still be applied."""
 
-    def __init__(self, queue: _KeyQueue, modify: Modify, timeout: float | None) -> None:
+    def __init__(
+        self, queue: _KeyQueue, writer: KeyWriter[Any], modify: Modify, timeout: float | None
+    ) -> None:
+        self.writer = writer
         self.modify = partial(copy_context().run, modify)
         self._queue, self._timeout, self._began = queue, timeout, queue.group.clock.monotonic()
-        self.outcome: asyncio.Future[Outcome] = queue.group.own_loop.create_future()
+        self.outcome: asyncio.Future[Any] = queue.group.own_loop.create_future()
+        """A result or an error. None tells the caller to write by itself."""
         self.ended = asyncio.Event()
         self.is_sent = False
         self.timer = queue.group.scheduler.call_later(self.left_s() + ANSWER_SLACK_S, self._check)
@@ -118,10 +209,22 @@ async def update(
     retry: Retry | int | None,
 ) -> UpdateResult:
     """Like `change`, but after this process's earlier calls, which would make its compare fail."""
+    writer = _KvWriter(group, target, request_id, retry)
+    return await write_in_turn(group, target, writer, modify, timeout)
+
+
+async def write_in_turn(
+    group: GroupTransport,
+    target: UpdateTarget,
+    writer: KeyWriter[R_co],
+    modify: Modify,
+    timeout: float | None,
+) -> R_co:
+    """Queue an update behind this process's others of the key, and return its result."""
     queue = group.waiting_updates.get(target) or _KeyQueue(group, target)
-    waiter = _Waiter(queue, modify, timeout)
+    waiter = _Waiter(queue, writer, modify, timeout)
     if target in group.waiting_updates:
-        (queue.shared if request_id is None and retry is None else queue.exclusive).append(waiter)
+        (queue.exclusive if writer.is_exclusive else queue.shared).append(waiter)
         if queue.task is None:
             queue.task = Context().run(group.own_loop.create_task, _serve(queue), "kv.update")
     else:
@@ -131,7 +234,7 @@ async def update(
         if isinstance(outcome := await waiter.outcome, BaseException):
             raise outcome
         left_s = timeout and waiter.left_s()
-        return outcome or await queue.write([waiter], modify, left_s, request_id, retry)
+        return outcome or await queue.write([waiter], modify, left_s)
     finally:
         waiter.timer.cancel()
         waiter.ended.set()
@@ -233,21 +336,12 @@ class _UpdateChain:
             raise _NothingToWrite
         return self._links[0].value
 
-    async def _add_links(self, first: Awaitable[Applied], lease: int) -> Applied:
+    async def _add_links(self, first: Awaitable[Applied], base: int) -> Applied:
         """Send all links in one iteration of the event loop, so that they share a commit."""
-        ns, key, _ = self._queue.target
-        left_s = self._left_s()
+        writer, left_s = self._batch[0].writer, self._left_s()
         writes = [first]
-        for before, link in pairwise(self._links):
-            is_long = len(before.value) > COMPARED_BYTES_MAX
-            operand = hash_reference(before.value) if is_long else before.value
-            compares = [
-                commands.compare(key, "value", "=", operand, ns),
-                commands.compare(key, "lease", "=", lease, ns),
-            ]
-            command = commands.txn(compares, [commands.put(key, link.value, lease, ns)])
-            size_bytes = len(operand) + len(link.value) + 3 * len(key) + 64
-            writes.append(self._queue.group.propose(command, size_bytes, left_s))
+        for position, (before, link) in enumerate(pairwise(self._links), 1):
+            writes.append(writer.link(base, position, before.value, link.value, left_s))
         settling = map(self._settle, self._links, writes)
         outcome, *_ = await asyncio.gather(*settling, return_exceptions=True)
         if isinstance(outcome, BaseException):
@@ -258,14 +352,14 @@ class _UpdateChain:
     async def _settle(self, link: _ChainedWrite, write: Awaitable[Applied]) -> Applied:
         """Answer a link's callers, unless it has lost its compare."""
         try:
-            index, term, answer = applied = await write
-            revision, held, _ = results.raise_for(answer, f"change {self._queue.target.key!r}")
+            applied = await write
+            result = self._batch[0].writer.result(applied)
         except Exception as error:
             resolve(link.waiter.outcome, copy(error))
             raise
         link.waiter.is_sent = False
-        if held:
-            resolve(link.waiter.outcome, UpdateResult(term, index, revision, None))
+        if result is not None:
+            resolve(link.waiter.outcome, result)
             _fail_all(link.errors)
         return applied
 
