@@ -34,6 +34,13 @@ from quorate.core.typed.details import (  # tidy-ok: as above
     with_details,
 )
 from quorate.core.typed.exact_types import exact_form  # tidy-ok: as above
+from quorate.core.typed.zones import (  # tidy-ok: as above
+    find_zone,
+    in_zone,
+    split_zone,
+    without_zones,
+    zoned_text,
+)
 from quorate.core.value_checks import (  # tidy-ok: the half of this file that needs no cbor2
     INT_BITS_MAX,
     READ_DEPTH_MAX,
@@ -43,6 +50,7 @@ from quorate.core.value_checks import (  # tidy-ok: the half of this file that n
     check_value,
     fits,
     is_odd_time,
+    zone_name,
 )
 
 WRAP_BYTES_MAX: Final = 64 * 1024
@@ -165,10 +173,12 @@ def encode_value(
     """Encode a user's value.
 
     The supported types are None, bool, int (up to 4096 bits), float, str, bytes, bytearray (decoded
-    as bytes), list, tuple (decoded as a list), dict, datetime (aware or naive), date, Decimal and
-    UUID. An instance of a subclass is decoded as the base type. Dataclasses, enum members, sets and
-    models are decoded as plain values (see `core/typed`). `keeps_unset` also records which fields
-    of a model were not set. Compare two results only after `without_details`.
+    as bytes), list, tuple (decoded as a list), dict, datetime (naive, or with its zone),
+    date, Decimal and UUID. An instance of a subclass is decoded as the base type. Dataclasses, enum
+    members, sets and models are decoded as plain values (see `core/typed`). `keeps_unset` also
+    records which fields of a model were not set.
+
+    Compare two results only after `without_details`.
 
     Raises:
         UsageError: The value has an unsupported type, a cycle, too many levels or more than a
@@ -376,23 +386,45 @@ def decode_marked(data: bytes) -> Any:
     return plain
 
 
-def without_details(data: bytes) -> bytes:
+def without_details(data: bytes, *, keeps_zones: bool = False) -> bytes:
     """Return the bytes that equal objects share, and that earlier releases wrote for them."""
     if find_reordered(data) or find_unset(data):
         with suppress(Exception):  # it is not an encoded value
             decode_value(data)
             pieces = _split_at(_REORDERED, data)
-            return recode(_load_marked(pieces, lambda items, _: dict(sorted(items.items()))))
+            data = recode(_load_marked(pieces, lambda items, _: dict(sorted(items.items()))))
+    return data if keeps_zones else with_fixed_offsets(data)
+
+
+def with_fixed_offsets(data: bytes) -> bytes:
+    """Return an encoded value without its named zones, and any other bytes as they are."""
+    if find_zone(data):
+        with suppress(Exception):  # it is not an encoded value
+            decode_value(data)
+            pieces = _split_at(_REORDERED, data)
+            return recode(without_zones(_load_marked(pieces, lambda items, _: Reordered(items))))
+    return data
+
+
+def decode_for_comparison(data: bytes) -> Any:
+    """Decode a value without its zones, which hosts may know differently. Raises `Malformed`."""
+    value = loads(data, depth_max=READ_DEPTH_MAX, semantic=_WITHOUT_ZONES)
+    return without_zones(value) if find_zone(data) else value
+
+
+def canonical(data: bytes) -> bytes:
+    """Return the same bytes for two values that differ only in details or the order of dicts."""
+    if data[:1] >= b"\x80" or find_zone(data):
+        with suppress(Exception):  # it is not an encoded value
+            return _cbor_dumps(decode_for_comparison(data), encoders=_WITH_CARE, canonical=True)
     return data
 
 
 def differ_only_in_order(first: bytes, second: bytes) -> bool:
     """Return whether two values are equal, if either has a reordered dict. Never raises."""
-    if find_reordered(first) or find_reordered(second):
-        with suppress(Exception):  # it is not an encoded value
-            sort = partial(_cbor_dumps, encoders=_WITH_CARE, canonical=True)
-            return sort(decode_value(first)) == sort(decode_value(second))
-    return False
+    return bool(find_reordered(first) or find_reordered(second)) and (
+        canonical(first) == canonical(second)
+    )
 
 
 # --- values that cbor2 does not round-trip --------------------------------------------------------
@@ -419,7 +451,9 @@ def _write_decimal(encoder: cbor2.CBOREncoder, value: Decimal) -> None:
 
 
 def _write_datetime(encoder: cbor2.CBOREncoder, value: datetime) -> None:
-    if is_odd_time(value):
+    if zone_name(value) and value.utcoffset() is not None:
+        encoder.encode_semantic(0, zoned_text(value))
+    elif is_odd_time(value):
         encoder.encode_semantic(0, value.isoformat())
     else:
         encoder.encode_datetime(value)
@@ -441,8 +475,13 @@ def _read_decimal(value: Any, immutable: bool) -> Decimal:
     return Decimal((int(number < 0 or number is _MINUS_ZERO), digits, exponent))
 
 
+def _read_instant(value: Any, immutable: bool) -> datetime:
+    return datetime.fromisoformat(split_zone(value)[0].replace("Z:", "+00:00:"))
+
+
 def _read_datetime(value: Any, immutable: bool) -> datetime:
-    return datetime.fromisoformat(value.replace("Z:", "+00:00:"))
+    instant, (_, zone) = _read_instant(value, immutable), split_zone(value)
+    return in_zone(instant, zone) if zone else instant
 
 
 def _read_unreadable(value: Any, immutable: bool) -> Unreadable:
@@ -463,7 +502,7 @@ _WITH_CARE: Final[Any] = {
     UnsetKey: _write_unset_key,
     Reordered: _write_reordered,
 }
-_USUAL: Final = _SEMANTIC | {2: _not_usual}
+_USUAL: Final = _SEMANTIC | {0: _read_datetime, 2: _not_usual}
 _RARE: Final = _SEMANTIC | {
     0: _read_datetime,
     2: _read_integer,
@@ -471,4 +510,5 @@ _RARE: Final = _SEMANTIC | {
     4: _read_decimal,
     _UNREADABLE_TAG: _read_unreadable,
 }
-"""Also decodes naive datetimes, and values that earlier releases wrote but could not read back."""
+"""Also decodes values that earlier releases wrote but could not read back."""
+_WITHOUT_ZONES: Final = _RARE | {0: _read_instant}

@@ -120,12 +120,20 @@ def fits(value: object, depth_max: int) -> bool:
 
 
 def is_odd_time(item: datetime) -> bool:
-    """Return whether cbor2 would mishandle the datetime's UTC offset.
+    """Return whether cbor2 would mishandle the datetime's zone.
 
-    It refuses a naive datetime, writes +00:00:30 as "Z:30", and loses an offset's microseconds.
+    It refuses a naive datetime, writes +00:00:30 as "Z:30", and loses an offset's microseconds and
+    a zone's name.
     """
-    offset = item.utcoffset()
-    return offset is None or bool(offset.microseconds) or timedelta(0) < offset < _MINUTE
+    if (offset := item.utcoffset()) is None or zone_name(item):
+        return True
+    return bool(offset.microseconds) or timedelta(0) < offset < _MINUTE
+
+
+def zone_name(item: datetime | time) -> str:
+    """Return the IANA name of a zone of `zoneinfo` or pytz, or "" for any other."""
+    name = getattr(item.tzinfo, "key", None) or getattr(item.tzinfo, "zone", None)
+    return name if type(name) is str and name.isascii() and name.isprintable() else ""
 
 
 def has_naive_time(plain: Any) -> bool:

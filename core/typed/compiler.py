@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import typing
 from collections import Counter, abc
+from datetime import time
 from enum import Enum
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, NewType, Self, TypeVar, get_args, get_origin
@@ -24,6 +25,7 @@ from quorate.core.typed.type_hints import (
     deferred,
     scope_of,
 )
+from quorate.core.typed.zones import with_zoned_times
 from quorate.core.value_checks import is_pydantic  # tidy-ok: it classifies values for the codec too
 
 _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
@@ -190,6 +192,11 @@ class Compiler:
             self.converts = True
             self._beyond_msgspec += 1
             return deserialize.pydantic(annotation)
+        if kind is time:
+            self.converts = True
+            self._beyond_msgspec += 1
+            read = deserialize.native(kind)
+            return lambda value, memo: read(with_zoned_times(value), memo)
         if _msgspec_reads(kind) or issubclass(kind, msgspec.Struct):  # such as `timedelta`
             self.converts = True
             return deserialize.native(kind)

@@ -55,6 +55,21 @@ def _changes_dump(schema: Any) -> bool:
     return schema.__class__ is list and any(map(_changes_dump, schema))
 
 
+@lru_cache(maxsize=1024)
+def time_types(kind: Any) -> frozenset[str]:
+    """Return which of "time" and "datetime" occur anywhere in a type."""
+
+    def types(schema: Any) -> Iterator[object]:
+        if schema.__class__ is dict:
+            yield schema.get("type")
+            schema = list(schema.values())
+        for part in schema if schema.__class__ in (list, tuple) else ():
+            yield from types(part)
+
+    occurring = list(types(dict(_adapter(kind).core_schema)))
+    return frozenset(name for name in ("time", "datetime") if name in occurring)
+
+
 def checks_more_than_types(kind: Any) -> bool:
     """Whether validation may refuse or change a model whose fields have their exact types."""
     hooks = kind.__pydantic_decorators__

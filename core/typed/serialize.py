@@ -6,7 +6,7 @@ value is therefore accepted only in a form from which Pydantic rebuilds an equal
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from datetime import time, timedelta
@@ -17,7 +17,14 @@ import msgspec
 
 from quorate.core.typed import pydantic_support
 from quorate.core.typed.round_trip import ATOMS, Tolerance, class_of, difference
-from quorate.core.value_checks import check_value, has_naive_time, is_pydantic  # tidy-ok: types
+from quorate.core.typed.zones import keeping_zones, with_zoned_times, zoned_text
+from quorate.core.value_checks import (  # tidy-ok: it classifies values for the codec too
+    check_value,
+    has_naive_time,
+    is_model,
+    is_pydantic,
+    zone_name,
+)
 
 Inspect = Callable[[Any, Any], None]
 """Is called with each outermost dataclass and its plain form."""
@@ -63,6 +70,8 @@ def flatten(value: Any, inspect: Inspect | None = None, *, in_object: bool = Fal
 
 def _flatten_other(value: object) -> object:
     kind = type(value)
+    if isinstance(value, time) and zone_name(value):
+        return zoned_text(value)
     if kind is time or kind is timedelta:
         return msgspec.to_builtins(value)
     if is_pydantic(kind):
@@ -107,7 +116,7 @@ def _flatten_pydantic(value: object) -> object:
     kind, reasons, naive_forms = type(value), list[str](), list[object]()
     is_open = pydantic_support.is_unparametrised(kind)  # the reader supplies its type arguments
     allowed = Tolerance(flattened_fields=is_open, built=False)
-    for serialise in pydantic_support.serialisers(value):
+    for serialise in _serialisers(value):
         try:
             plain = flatten(serialise(), in_object=True)
             check_value(plain)
@@ -132,18 +141,32 @@ def _flatten_pydantic(value: object) -> object:
     )
 
 
+def _serialisers(value: Any) -> Iterator[Callable[[], object]]:
+    """Yield Pydantic's serialisers. The JSON form of a model loses zones, which are put back."""
+    has_times = is_model(class_of(value)) and pydantic_support.time_types(class_of(value))
+    for at, serialise in enumerate(pydantic_support.serialisers(value)):
+        if at and has_times:
+            yield lambda dump=serialise: keeping_zones(dump(), _dump_by_any_name(value))
+        yield serialise
+
+
+def _dump_by_any_name(model: Any) -> dict[str, Any]:
+    return model.model_dump(warnings=False, by_alias=True) | model.model_dump(warnings=False)
+
+
 def read_pydantic(kind: Any, plain: object) -> Any:
     """Validate a plain value as one of Pydantic's types. Raises what Pydantic raises."""
+    given = with_zoned_times(plain) if "time" in pydantic_support.time_types(kind) else plain
     try:
-        return pydantic_support.validate(kind, plain)
+        return pydantic_support.validate(kind, given)
     except ValueError:
         # A model may refuse its own plain form: strict mode takes no list for a tuple, and defaults
         # need not be valid. Accept a value if it is exactly what the result is serialised to.
         with suppress(ValueError):
             value = pydantic_support.validate(
-                kind, pydantic_support.without_defaults(kind, plain), lax=True
+                kind, pydantic_support.without_defaults(kind, given), lax=True
             )
-            if any(_gives(serialise, plain) for serialise in pydantic_support.serialisers(value)):
+            if any(_gives(serialise, plain) for serialise in _serialisers(value)):
                 return value
         raise
 
