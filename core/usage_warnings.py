@@ -64,15 +64,6 @@ def _is_member_value(enum: Any, value: Any) -> bool:
     return True
 
 
-def warn_of_reused_id(what: str, request_id: str) -> None:
-    """Warn that a write to `what`, such as "queue 'mail'", was taken for a repeat of another."""
-    warn_once(
-        ("reused request ID", what),
-        f"{what}: request ID {request_id!r} was already used with other arguments, so this call "
-        "changed nothing and got the first result: give each request its own request_id",
-    )
-
-
 def is_library(module: str) -> bool:
     """Return whether a module is installed, or belongs to Python or quorate."""
     package = module.partition(".")[0]

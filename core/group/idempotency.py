@@ -21,6 +21,7 @@ from quorate.core.errors import (
     SessionExpired,
     UsageError,
 )
+from quorate.core.group import fingerprints
 from quorate.core.group.request_id_release import FORGET_TIMEOUT_S, Forget, RequestTracker
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, ops, results
@@ -28,12 +29,11 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import REQUEST_KEY_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry, retry_of
-from quorate.core.usage_warnings import warn_of_reused_id
 from quorate.core.value_checks import check_text
 
 REQUEST_ID_CHARS_MAX: Final = 256
 RECENT_REQUESTS_MAX: Final = 4096
-"""How many requests a process remembers, to notice an ID that is used for another request."""
+"""How many requests a process remembers, to notice that one attempt reuses an ID."""
 ONCE_OVERHEAD_BYTES: Final = 24
 
 NAMESPACE: Final = "quorate.once"
@@ -119,19 +119,25 @@ class IdempotentProposer:
         self.tracker = RequestTracker(transport.scheduler)
         self._first_call = lru_cache(RECENT_REQUESTS_MAX)(_no_call_yet)
 
-    def warn_if_reused(self, what: str, request_id: str, result: Hashable, intent: object) -> None:
-        """Warn if this process has recently got the same result for another request.
-
-        The cluster does not store the arguments, so reuse by another process goes unnoticed.
+    def fingerprint(
+        self, scope: str, request_id: str, intent: object, caller: bytes | None = None
+    ) -> bytes:
+        """Return the fingerprint to store with a request ID, and to pass to `is_repeat`.
 
         Args:
-            what: The target of the write, for the warning.
+            scope: What the ID applies to, such as a key.
             request_id: The caller's own ID.
-            result: Identifies the write that took effect, such as its revision.
-            intent: What a true repeat cannot change. A value can, if it has a timestamp.
+            intent: The plain values that a repeat cannot change. Pass an encoded value through
+                `codec.canonical`.
+            caller: The result of `fingerprints.caller()` where the call was made, if elsewhere.
         """
-        if self._first_call(what, request_id, result).setdefault("intent", intent) != intent:
-            warn_of_reused_id(what, request_id)
+        caller = fingerprints.caller() if caller is None else caller
+        if caller == fingerprints.UNKNOWN_CALLER:
+            return b""
+        arguments = fingerprints.digest(intent)
+        first = self._first_call(scope, request_id, caller) if caller else {}
+        is_second = first.setdefault("arguments", arguments) != arguments
+        return arguments + caller + bytes(is_second)
 
     async def propose(
         self,
@@ -143,17 +149,23 @@ class IdempotentProposer:
         retry: Retry | int | None = None,
         *,
         shape: int | None = None,
+        intent: object = None,
     ) -> Applied:
         """Like `Group.propose`, but all attempts with this ID take effect once.
 
         Without `request_id`, an ID is generated if there is a `retry`, and otherwise none is used.
         The index, term and result are those of the first application. `shape` (see `commands.once`)
-        defaults to the command's operation.
+        defaults to the command's operation. With an `intent` (see `fingerprint`), a different
+        request under the caller's own ID raises `UsageError`.
         """
         if (name := self.name(request_id, retry)) is None:
             return await self._transport.propose(command, size_bytes, timeout)
         op = command[2][0] if command[0] == ops.WITH_UPLOADS else command[0]
-        once = commands.once(key_of(scope, name), op if shape is None else shape, command)
+        is_checked = request_id is not None and intent is not None
+        fingerprint = self.fingerprint(scope, name, intent) if is_checked else b""
+        once = commands.once(
+            key_of(scope, name), op if shape is None else shape, command, fingerprint
+        )
         attempt = partial(self._attempt, once, size_bytes + ONCE_OVERHEAD_BYTES, name)
         return await self.again(attempt, timeout=timeout, request_id=name, retry=retry)
 

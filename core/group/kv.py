@@ -17,6 +17,7 @@ from quorate.core.errors import UsageError, WrongType
 from quorate.core.fence import write_in_flight
 from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
+from quorate.core.group.fingerprints import intent_of
 from quorate.core.group.id_sequences import Numbers
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv_results import (
@@ -78,7 +79,7 @@ class KV:
 
     A write with a `request_id` is idempotent. For at least an hour, repeating it on any host
     changes nothing and gives the first result, even if that was a rejection. An ID applies to one
-    key. Each transaction in a namespace needs its own ID.
+    key, or to the transactions of a namespace. Reusing it for another write raises `UsageError`.
 
     Every method raises `UsageError` for invalid arguments. The `outcome` of an `Unavailable` error
     says whether the write happened.
@@ -183,13 +184,14 @@ class KV:
         change: WriteKeywords,
     ) -> Applied:
         """Propose `command(lease or TTL)`."""
+        intent = change.get("request_id") and [intent_of(command(0)), ttl, lease != 0]
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command(0)):
             if ttl is not None:
                 check_ttl(ttl, lease_id(lease))
             short, uploads, change["timeout"] = await self._prepare(command(0), change)
             size_bytes = sum(len(field) for field in short if isinstance(field, bytes))
             command = partial(_with_lease, short, uploads)
-        propose = self._proposer(key, size_bytes)
+        propose = self._proposer(key, intent, size_bytes)
         if ttl is None:
             return await propose(command(lease_id(lease)), **change)
         unstarted = command((check_ttl(ttl, lease_id(lease)), 0))
@@ -213,11 +215,15 @@ class KV:
         if not is_reserved(self._ns):
             refuse_if_replaced()
 
-    def _proposer(self, key: str, value_bytes: int = 0) -> Callable[..., Awaitable[Applied]]:
+    def _proposer(
+        self, key: str, intent: object, value_bytes: int = 0
+    ) -> Callable[..., Awaitable[Applied]]:
         """Return a function that proposes a command on a key, given its `WriteKeywords`."""
         self._check_writer()
         scope = f"kv\0{self._ns}\0{key}"
-        return partial(self._group.once.propose, scope, size_bytes=len(key) + value_bytes)
+        return partial(
+            self._group.once.propose, scope, size_bytes=len(key) + value_bytes, intent=intent
+        )
 
     async def delete(
         self,
@@ -248,7 +254,7 @@ class KV:
         command = commands.delete(key, self._ns, version=-1 if version is None else version)
         options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
         with write_in_flight():
-            index, term, answer = await self._proposer(key)(command, **options)
+            index, term, answer = await self._proposer(key, command)(command, **options)
         results.raise_for(answer, f"delete {key!r}")
         return Deleted(term, index, answer[0], int(answer[1] > 0))
 
@@ -284,7 +290,8 @@ class KV:
         with write_in_flight(), OutcomeTracker() as outcome:
             while True:
                 step += 1
-                index, term, answer = await self._proposer(f"{prefix}\0{step}")(command, **options)
+                propose = self._proposer(f"{prefix}\0{step}", None)
+                index, term, answer = await propose(command, **options)
                 results.raise_for(answer, f"delete {prefix!r}*")
                 deleted += answer[1]
                 if not answer[2]:
@@ -475,8 +482,6 @@ class KV:
 
         target, modify = self._target(key, ttl), partial(modified, add, 0, None, key)
         done = await change(self._group, target, modify, timeout, request_id, retry, by)
-        if request_id:
-            self._group.once.warn_if_reused("kv.increment", request_id, done.revision, by)
         return int(done.value)
 
     def _target(self, key: str, ttl: float | None) -> UpdateTarget:
@@ -526,6 +531,7 @@ class KV:
 
         Raises:
             UsageError: A part is invalid or repeated.
+            WrongType: `<` or `>` met a stored value of another type. Nothing was changed.
             LimitExceeded: The transaction or its results are too large. The error's `outcome` says
                 whether the writes were applied.
             LeaseExpired: The lease of a `put` has ended.
@@ -534,6 +540,7 @@ class KV:
         """
         command, then, otherwise = dsl.transaction(self._ns, parts)
         command = comparable(command)
+        intent = request_id and intent_of(command)
         self._check_writer()
         size_bytes, uploads, whole_timeout = dsl.size_bytes(command), None, timeout
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command):
@@ -546,7 +553,14 @@ class KV:
         is_plain = request_id is None and retry is None
         shape = None if is_plain else dsl.shape(command)
         index, term, answer = await self._group.once.propose(
-            f"txn\0{self._ns}", sent, size_bytes, timeout, request_id, retry, shape=shape
+            f"txn\0{self._ns}",
+            sent,
+            size_bytes,
+            timeout,
+            request_id,
+            retry,
+            shape=shape,
+            intent=intent,
         )
         results.raise_for(answer, "transaction")
         if has_large_results(answer):

@@ -11,6 +11,7 @@ from quorate.core.group import txn as dsl
 from quorate.core.group.large_values import LargeValueTransfer, unreadable
 from quorate.core.machine import results
 from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.limits import TXN_RANGE_KEYS_MAX
 from quorate.core.machine.records import KvRecord
 from quorate.core.pagination import Page
 
@@ -118,7 +119,7 @@ async def load_results(
             loaded.append([[row[0], await shown(row[1]), *row[2:]] for row in found])
         else:
             loaded.append(found)
-    return [*answer[:2], loaded]
+    return [*answer[:2], loaded, *answer[3:]]
 
 
 def has_large_results(answer: list[Any]) -> bool:
@@ -147,7 +148,8 @@ def txn_result(
                     error.outcome = "applied"  # the writes happened; only the result is missing
                 raise
         if isinstance(part, dsl.GetPrefix):
-            after = row[-1][0] if len(row) == part.limit else None
+            limit = part.limit or (None if answer[3:] else TXN_RANGE_KEYS_MAX)  # see `downgrade`
+            after = row[-1][0] if len(row) == limit else None
             records = (record_of(KvRecord(*one)) for one in row)
             found.append(Page(records, after, receipt.revision + 1))
         elif isinstance(part, dsl.Get):

@@ -180,6 +180,7 @@ class Registry:
         commands.validate(commands.name_register(name, encoded, encoded_meta, 0, on_conflict))
         keeper, once = self._shared_keeper, self._group.once
         named = once.name(request_id, retry)
+        intent = request_id and [*map(codec.canonical, (encoded, encoded_meta)), on_conflict]
         size_bytes = len(name) + len(encoded) + len(encoded_meta) + 16
 
         async def attempt(left_s: float) -> Name:
@@ -190,7 +191,9 @@ class Registry:
             command = commands.name_register(
                 name, encoded, encoded_meta, self._leases.require(held), on_conflict
             )
-            _, _, answer = await once.propose(SCOPE + name, command, size_bytes, left_s, named)
+            _, _, answer = await once.propose(
+                SCOPE + name, command, size_bytes, left_s, named, intent=intent
+            )
             _, outcome, row = results.raise_for(answer, f"register {name!r}")
             binding = Registration(*row)
             if keeper.owns(binding) and (outcome != "existing" or name not in keeper.names):
@@ -312,8 +315,9 @@ class Registry:
         encoded = _encode_meta(meta)
         command = commands.name_update_meta(name, encoded, epoch)
         size_bytes = len(name) + len(encoded)
+        intent = request_id and codec.canonical(encoded)
         _, _, answer = await self._group.once.propose(
-            SCOPE + name, command, size_bytes, timeout, request_id, retry
+            SCOPE + name, command, size_bytes, timeout, request_id, retry, intent=intent
         )
         binding = Registration(*results.raise_for(answer, f"name {name!r}")[1])
         if kept and keeper.owns(binding) and binding.revision > kept.binding.revision:

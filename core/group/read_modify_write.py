@@ -88,7 +88,9 @@ async def change(
 
     async def propose(command: commands.Command, value_bytes: int) -> Applied:
         size_bytes = value_bytes + 2 * len(key) + 64
-        return await once.propose(scope, command, size_bytes, left(), name, retry, shape=ops.TXN)
+        return await once.propose(
+            scope, command, size_bytes, left(), name, retry, shape=ops.TXN, intent=intent
+        )
 
     def read(left_s: float) -> Awaitable[KvRecord | None]:
         return group.read(level, max(0.0, left_s), Machine.kv_get, key, ns)
@@ -133,6 +135,7 @@ async def change(
 
     once = group.once
     name = once.name(request_id, retry)
+    intent = request_id and [by, ttl_ms]  # a function cannot be compared
     level = "local" if name is None else "linearizable"
     tries = 0
     with once.tracker.using(name):
@@ -164,7 +167,8 @@ def comparable(part: Any) -> Any:
     """
     kind: Any = part.__class__
     if kind is bytes:
-        return codec.without_details(part) if len(part) > large_values.INLINE_BYTES_MAX else part
+        is_large = len(part) > large_values.INLINE_BYTES_MAX
+        return codec.without_details(part, keeps_zones=True) if is_large else part
     if kind in (list, tuple) and codec.find_reordered(codec.dumps(part)):
         return kind(comparable(item) for item in part)  # pyright: ignore[reportUnknownVariableType]
     return part

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from decimal import Decimal
 from itertools import chain
 from typing import Any, cast
 from zlib import crc32
@@ -19,7 +18,9 @@ from quorate.core.group.lease_validity import Leased, lease_id
 from quorate.core.group.ttl import check_ttl
 from quorate.core.machine import commands, ops
 from quorate.core.machine.commands import Command, Operator, Target
-from quorate.core.usage_warnings import warn_once
+from quorate.core.machine.compares import is_orderable
+from quorate.core.machine.limits import TXN_RANGE_KEYS_MAX, VALUE_BYTES_MAX
+from quorate.core.pagination import check_limit
 from quorate.core.value_checks import check_text
 
 
@@ -83,13 +84,8 @@ class Subject:
         self._encode = encode
 
     def _compare(self, operator: Operator, operand: Any) -> Compare:
-        is_number = isinstance(operand, float | Decimal) or (type(operand) is int and operand < 0)
-        if is_number and self._target == "value" and operator in "<>":
-            warn_once(
-                "order of values",
-                f"value(key) {operator} {operand!r} compares encoded bytes, which orders only "
-                "integers from 0 on: read the key, compare it in Python, and guard its version",
-            )
+        if self._target == "decoded" and operator in "<>":
+            _check_orderable(operator, operand)
         return Compare(self._key, self._target, operator, self._encode(operand))
 
     def __eq__(self, other: object) -> Compare:  # type: ignore[override]  # pyright: ignore[reportIncompatibleMethodOverride]
@@ -113,6 +109,15 @@ def _number(operand: Any) -> int:
             f"versions, revisions and counts are compared with an int, not {type(operand).__name__}"
         )
     return operand
+
+
+def _check_orderable(operator: Operator, operand: Any) -> None:
+    encoded = codec.encode_value(operand)
+    if len(encoded) > VALUE_BYTES_MAX or not is_orderable(codec.decode_value(encoded)):
+        raise UsageError(
+            f"value(key) {operator} takes a number or a string of up to 1 MiB, not "
+            f"{operand!r:.60}: read the key, compare it in Python, and guard its revision"
+        )
 
 
 def _encoded(operand: Any) -> bytes | None:
@@ -158,13 +163,16 @@ def created(key: str) -> Subject:
 def value(key: str) -> Subject:
     """Compare a key's whole value in `If`, as in `value("k") == "done"`.
 
+    Values are equal as in Python: 1 equals 1.0, and the order of a dict does not matter. `<` and
+    `>` compare a number with a number or a string with a string, and are false for a missing key.
+
     Args:
         key: The key to compare.
 
     Returns:
         A comparable for the value. `== None` is true for a missing key, but not for a stored None.
     """
-    return Subject(key, "value", _encoded)
+    return Subject(key, "decoded", _encoded)
 
 
 def count(prefix: str) -> Subject:
@@ -292,17 +300,22 @@ def get(key: str) -> Get:
     return Get(key)
 
 
-def get_prefix(prefix: str, *, limit: int = 1000) -> GetPrefix:
+def get_prefix(prefix: str, *, limit: int | None = None) -> GetPrefix:
     """Describe a range read for `Then` or `Else`.
 
     Args:
         prefix: The prefix of the keys to read.
-        limit: The maximum number of records, up to 1,000.
+        limit: Read one page of at most this many records, up to 1,000. By default all records are
+            read, and the transaction is refused before it writes if its reads exceed 1 MiB.
 
     Returns:
-        The operation. Its result is a `Page` of records, with `after` set if the page is full.
+        The operation. Its result is a `Page` of records, with `after` set if it reached `limit`.
+
+    Raises:
+        UsageError: `limit` is out of range.
     """
-    return GetPrefix(check_text(prefix, "a prefix"), limit)
+    check_limit(limit, TXN_RANGE_KEYS_MAX)
+    return GetPrefix(check_text(prefix, "a prefix"), limit or 0)
 
 
 def delete(key: str) -> Delete:

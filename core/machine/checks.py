@@ -25,7 +25,9 @@ from quorate.core.machine.lease_attachments import REVOKED
 
 Check = Callable[[Sequence[Any]], None]
 
-COMPARE_TARGETS: Final = frozenset(("version", "value", "create", "mod", "lease", "exists"))
+COMPARE_TARGETS: Final = frozenset(
+    ("version", "value", "decoded", "create", "mod", "lease", "exists")
+)
 COMPARE_OPERATORS: Final = frozenset(("=", "!=", "<", ">"))
 POLICIES: Final = frozenset(("fail", "use_existing", "replace"))
 
@@ -118,7 +120,7 @@ def _range(command: Sequence[Any]) -> None:
     _text("start of the range", start, _KEY_BYTES_MAX, 0)
     if stop is not None:
         _text("stop of the range", stop, _KEY_BYTES_MAX + 4, 0)
-    _int("number of keys", keys_max, 1, limits.TXN_RANGE_KEYS_MAX)
+    _int("number of keys", keys_max, 0, limits.TXN_RANGE_KEYS_MAX)
 
 
 def _compare_and_set(command: Sequence[Any]) -> None:
@@ -139,7 +141,7 @@ def _compare(compare: Any) -> None:
         )
     if type(operator) is not str or operator not in COMPARE_OPERATORS:  # pyright: ignore[reportUnknownArgumentType]
         raise UsageError(f"the operator {operator!r} is unknown: use one of = != < >")
-    if target == "value":
+    if target in ("value", "decoded"):
         _bytes("compared value", b"" if operand is None else operand, _VALUE_BYTES_MAX)
         if operand is None and operator not in ("=", "!="):
             raise UsageError("a missing value can only be compared with = or !=")
@@ -290,6 +292,9 @@ def _request_key(request: object) -> None:
 
 def _once(command: Sequence[Any]) -> None:
     sequence, _, request, shape, inner = command
+    if type(shape) in (list, tuple):
+        shape, fingerprint = shape
+        _bytes("fingerprint", fingerprint, limits.FINGERPRINT_BYTES_MAX)
     _int("shape", shape)
     _request_key(request)
     if not isinstance(inner, list | tuple) or not inner or type(inner[0]) is not int:  # pyright: ignore[reportUnknownArgumentType]

@@ -38,6 +38,7 @@ HASH_COMPARE_VERSION: Final = 11
 DICT_ORDER_VERSION: Final = 11
 FIRST_ATTEMPT_VERSION: Final = 11
 FAILED_VERSION: Final = 11
+NAMED_ZONE_VERSION: Final = 12
 
 Command = tuple[Any, ...]
 """`(op, *arguments)`"""
@@ -46,7 +47,7 @@ Ttl = tuple[int, int]
 """In place of a put's lease: (milliseconds to live, the cluster time from which they count)."""
 
 Policy = Literal["fail", "use_existing", "replace"]
-Target = Literal["version", "value", "create", "mod", "lease", "exists", "count", "held"]
+Target = Literal["version", "value", "decoded", "create", "mod", "lease", "exists", "count", "held"]
 Operator = Literal["=", "!=", "<", ">"]
 
 
@@ -138,7 +139,10 @@ def range_(
     *,
     keys_max: int = limits.TXN_RANGE_KEYS_MAX,
 ) -> Command:
-    """Read the keys with start <= key < stop, or to the namespace's end. Only for transactions."""
+    """Read the keys with start <= key < stop, or to the namespace's end. Only for transactions.
+
+    With a `keys_max` of 0, the transaction reads all of them or is refused.
+    """
     return (ops.RANGE, ns, start, stop, keys_max)
 
 
@@ -233,13 +237,13 @@ def name_update_meta(name: str, meta: bytes, epoch: int = 0) -> Command:
 # --- request IDs ----------------------------------------------------------------------------------
 
 
-def once(request: bytes, shape: int, command: Command) -> Command:
+def once(request: bytes, shape: int, command: Command, fingerprint: bytes = b"") -> Command:
     """Run `command`, or return the stored result if `request` has already been applied.
 
     `shape` identifies the structure of the result. Reusing a request with another shape is
-    rejected.
+    rejected, and so is a `fingerprint` that `request_ids.is_repeat` does not accept.
     """
-    return (ops.ONCE, request, shape, command)
+    return (ops.ONCE, request, (shape, fingerprint) if fingerprint else shape, command)
 
 
 def turn_requests(generation: int) -> Command:

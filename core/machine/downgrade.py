@@ -9,19 +9,35 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from quorate.core.codec import with_fixed_offsets
 from quorate.core.fence import LOST
 from quorate.core.machine import ops
-from quorate.core.machine.limits import IDS_MAX
+from quorate.core.machine.limits import IDS_MAX, TXN_RANGE_KEYS_MAX
+from quorate.core.machine.request_ids import split_shape
 
 
 def downgrade(command: Sequence[Any]) -> Sequence[Any]:
     """Return a valid command in the form of `COMMAND_VERSION_MIN`, with a result of equal shape."""
     op = command[0]
-    if op in (ops.ONCE, ops.WITH_UPLOADS):
-        return (*command[:-1], downgrade(command[-1]))
+    if op == ops.ONCE:
+        return op, command[1], split_shape(command[2])[0], downgrade(command[3])
+    if op == ops.WITH_UPLOADS:
+        return op, command[1], downgrade(command[2])
     if op == ops.TXN:
-        return (op, [*map(_compare, command[1])], *command[2:])
+        branches = ([*map(downgrade, branch)] for branch in command[2:])
+        return (op, [*map(_compare, command[1])], *branches)
+    if op == ops.RANGE:
+        return (*command[:4], command[4] or TXN_RANGE_KEYS_MAX)
+    if op in (ops.PUT, ops.COMPARE_AND_SET):
+        ns, key, value, lease, *condition = command[1:]
+        compare = condition and _compare((ns, key, *condition))[2:]
+        return (op, ns, key, _value(ns, value), lease, *compare)
     return command[:2] if op == ops.LEASE_REVOKE else command
+
+
+def _value(ns: str, data: bytes) -> bytes:
+    """Drop named zones, or an old host could not match the value with what it has read."""
+    return data if ns.startswith("quorate") else with_fixed_offsets(data)
 
 
 def _compare(compare: Sequence[Any]) -> Sequence[Any]:
@@ -29,4 +45,6 @@ def _compare(compare: Sequence[Any]) -> Sequence[Any]:
     if target == "held":  # only the sender's view is known. No key has the highest version.
         is_true = (operand != LOST) == (operator == "=")
         return ns, key, "version", "<", IDS_MAX if is_true else 0
+    if target in ("value", "decoded"):
+        return ns, key, "value", operator, operand and _value(ns, operand)
     return compare

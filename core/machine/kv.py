@@ -13,14 +13,21 @@ from typing import Any, Final
 
 from quorate.core import codec
 from quorate.core.machine import lease_attachments
-from quorate.core.machine.commands import DICT_ORDER_VERSION, Ttl
-from quorate.core.machine.compares import holds
+from quorate.core.machine.commands import Ttl
+from quorate.core.machine.compares import NotOrdered, holds
 from quorate.core.machine.expiry import DEADLINE, TTL_LEASE, ExpiryIndex
 from quorate.core.machine.large_values import LargeValues, has_references
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.limits import EXPIRED_BYTES_MAX, EXPIRED_KEYS_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.records import KvRecord
-from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, MALFORMED, Result, failed
+from quorate.core.machine.results import (
+    LEASE_EXPIRED,
+    LEASE_FULL,
+    MALFORMED,
+    NOT_ORDERED,
+    Result,
+    failed,
+)
 from quorate.core.machine.store import KV, TOMBSTONES, prefix_stop
 from quorate.core.machine.write_batch import STORE_PREFIX, WriteBatch
 
@@ -161,8 +168,11 @@ class KvSpace:
         _, _, ns, key, value, lease, target, operator, operand = command
         fx = self._fx
         record = self.record(ns, key)
-        ignores_order = self._version() >= DICT_ORDER_VERSION
-        if not holds(record, target, operator, operand, ignores_order=ignores_order):
+        try:
+            is_true = holds(record, target, operator, operand, self._version())
+        except NotOrdered:
+            return NOT_ORDERED
+        if not is_true:
             present = [0, 0] if record is None else [record.version, record.mod_revision]
             return failed("compare_failed", present)
         if lease:

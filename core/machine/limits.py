@@ -84,6 +84,7 @@ CASCADE_THINGS_MAX: Final = 16_384
 rest, because the end of a lease cannot be rejected as too large.
 """
 
+FINGERPRINT_BYTES_MAX: Final = 32
 REQUEST_KEY_BYTES: Final = 16
 REQUESTS_BYTES_MAX: Final = 256 * 1024 * 1024
 """The size of the request IDs and results of the last one to two hours: two million writes."""

@@ -34,6 +34,26 @@ NOT_NOW: Final = frozenset(("queue_full", "jobs_moved", "upload_gone"))
 """Transient failures, which map to `Unavailable` and are not stored."""
 SCOPE_KEY_BYTES: Final = 12
 """Shorter than a request key, so that the two kinds of row never collide."""
+DIGEST_BYTES: Final = 8
+"""The size of each part of a fingerprint: the arguments, the work and the attempt."""
+
+
+def is_repeat(first: bytes, second: bytes) -> bool:
+    """Return whether the second of two requests with one ID may repeat the first.
+
+    See `core/group/fingerprints.py`. A request without a fingerprint matches any other. A byte
+    after the attempt says that the second is not that attempt's first request with the ID.
+    """
+    if not first or not second or first[:DIGEST_BYTES] == second[:DIGEST_BYTES]:
+        return True
+    work, attempt = slice(DIGEST_BYTES, 2 * DIGEST_BYTES), slice(2 * DIGEST_BYTES, 3 * DIGEST_BYTES)
+    is_same_work = len(second) == 3 * DIGEST_BYTES and first[work] == second[work]
+    return is_same_work and first[attempt] != second[attempt]
+
+
+def split_shape(shape: Any) -> tuple[int, bytes]:
+    """Return the shape of a request's result, and its fingerprint if it has one."""
+    return (shape, b"") if isinstance(shape, int) else (shape[0], shape[1])
 
 
 class RequestIds:
@@ -95,7 +115,8 @@ class RequestIds:
         recorded = self.find(request)
         if recorded is not None:
             shape_then, index, term, answer = codec.loads(recorded)[:4]
-            if shape_then != shape:
+            (kind_then, first), (kind, second) = split_shape(shape_then), split_shape(shape)
+            if kind_then != kind or not is_repeat(first, second):
                 return REQUEST_REUSED
             fx.carried_bytes = len(recorded)
             return [fx.revision, index, term, answer]

@@ -27,6 +27,7 @@ from quorate.core.errors import (
     SessionExpired,
     StillHeld,
     UsageError,
+    WrongType,
 )
 from quorate.core.machine.records import AgentRecord, Registration
 
@@ -62,6 +63,7 @@ REQUEST_REUSED: Final = failed("request_reused")
 REQUESTS_FULL: Final = failed("requests_full")
 JOBS_MOVED: Final = failed("jobs_moved")
 JOB_LOST: Final = failed("job_lost")
+NOT_ORDERED: Final = failed("not_ordered")
 UPLOAD_GONE: Final = failed("upload_gone")
 
 _OWNERS_AT: Final = AgentRecord._fields.index("owners")
@@ -117,7 +119,8 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     ),
     "request_reused": (
         UsageError,
-        "this request id was used for another kind of change: use a new ID for each change",
+        "this request ID was already used for another kind of change, or with other arguments, so "
+        "nothing was changed: give each request its own request_id",
     ),
     "requests_full": (
         Overloaded,
@@ -126,9 +129,15 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     "jobs_moved": (NotCommitted, "the group has just switched to its job commands: try again"),
     "job_lost": (JobLost, "the job is no longer running under this token; nothing was changed"),
     "upload_gone": (NotCommitted, "the upload of a large value expired before it was used"),
+    "not_ordered": (
+        WrongType,
+        "< and > compare a number with a number or a string with a string, but the key holds "
+        "another type or more than 1 MiB; nothing was changed",
+    ),
     "too_large": (
         LimitExceeded,
-        "the transaction's reads are too large: read less, or outside the transaction",
+        "the transaction's reads exceed 1 MiB: give get_prefix() a limit=, or read outside the "
+        "transaction with `async for`",
     ),
 }
 """The exception class and message for each failure code."""

@@ -1,23 +1,27 @@
 """Applies transactions atomically, at one revision.
 
 Every check that can reject a write happens before the first write. Reads see the transaction's
-earlier writes. A read beyond the size limit returns `too_large` and affects nothing else.
+earlier writes. A read beyond the size limit returns `too_large` and affects nothing else, unless
+its branch has a range without a limit: the whole transaction is then refused.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from heapq import merge
+from itertools import chain, islice
+from typing import Any, Final
 
 from quorate.core.machine import ops
-from quorate.core.machine.commands import DICT_ORDER_VERSION, HASH_COMPARE_VERSION
-from quorate.core.machine.compares import compared, holds
+from quorate.core.machine.compares import NotOrdered, compared, holds
 from quorate.core.machine.expiry import TTL_LEASE
 from quorate.core.machine.kv import KvSpace, stored_key
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TXN_READ_BYTES_MAX
-from quorate.core.machine.results import TOO_LARGE, Result
+from quorate.core.machine.results import NOT_ORDERED, TOO_LARGE, Result
 from quorate.core.machine.store import KV
 from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS, WriteBatch
+
+ROW_OVERHEAD_BYTES: Final = 64
 
 
 class Transactions:
@@ -49,37 +53,57 @@ class Transactions:
 
         A put gives `[version]`, and a delete `[previous version]`. A get gives None or `[value,
         create, mod, version, lease]`. A range gives up to its limit of `[key, value, create, mod,
-        version, lease]`.
+        version, lease]`. A fourth field, True, confirms that ranges without a limit are complete.
         """
         _, _, compares, then, otherwise = command
-        hashes = self._version() >= HASH_COMPARE_VERSION
-        ignores_order = self._version() >= DICT_ORDER_VERSION
-        held = all(
-            compared(self._count(ns, key, operand + 1), operator, operand)
-            if target == "count"
-            else compared(self._is_held(operand), operator, True)
-            if target == "held"
-            else holds(
-                self._kv.record_or_tombstone(ns, key),
-                target,
-                operator,
-                operand,
-                hashes=hashes,
-                ignores_order=ignores_order,
-            )
-            for ns, key, target, operator, operand in compares
-        )
+        try:
+            held = all(self._holds(*compare) for compare in compares)
+        except NotOrdered:
+            return NOT_ORDERED
         branch = then if held else otherwise
         refused = self._lease_refusal(branch)
         if refused is not None:
             return refused
+        is_unlimited = any(operation[0] == ops.RANGE and not operation[4] for operation in branch)
+        if is_unlimited and not self._reads_fit(branch):
+            return TOO_LARGE
         fx = self._fx
         before = len(fx.events)
         fx.revision += 1
         results = [self._run_by_op[operation[0]](operation) for operation in branch]
         if len(fx.events) == before:
             fx.revision -= 1  # it only read
-        return [fx.revision, held, results]
+        return [fx.revision, held, results, True] if is_unlimited else [fx.revision, held, results]
+
+    def _holds(self, ns: str, key: str, target: str, operator: str, operand: Any) -> bool:
+        if target == "count":
+            return compared(self._count(ns, key, operand + 1), operator, operand)
+        if target == "held":
+            return compared(self._is_held(operand), operator, True)
+        record = self._kv.record_or_tombstone(ns, key)
+        return holds(record, target, operator, operand, self._version(), in_txn=True)
+
+    def _reads_fit(self, branch: list[list[Any]]) -> bool:
+        """Return whether all reads will fit, each after the writes before it. Changes nothing."""
+        written: dict[tuple[str, str], bytes | None] = {}
+        left_bytes = TXN_READ_BYTES_MAX - self._fx.carried_bytes
+        for op, ns, key, *more in branch:
+            if op in (ops.PUT, ops.DELETE):
+                written[ns, key] = more[0] if op == ops.PUT else None
+            elif op in (ops.GET, ops.RANGE):
+                stop, keys_max = more or (key + "\0", 1)
+                own = sorted(
+                    (name, value)
+                    for (space, name), value in written.items()
+                    if space == ns and value is not None and key <= name < (stop or name + "\0")
+                )
+                records = chain.from_iterable(self._kv.pages(ns, key, stop))
+                stored = ((row.key, row.value) for row in records if (ns, row.key) not in written)
+                for name, value in islice(merge(own, stored), keys_max or None):
+                    left_bytes -= len(name) + len(value) + ROW_OVERHEAD_BYTES
+                    if left_bytes < 0:
+                        return False
+        return True
 
     def _count(self, ns: str, prefix: str, enough: int) -> int:
         """Count the keys with the prefix, stopping at `enough`."""
@@ -127,17 +151,17 @@ class Transactions:
         record = self._kv.record(ns, key)
         if record is None:
             return None
-        return list(record[1:]) if self._fits(len(record.value) + 64) else TOO_LARGE
+        return list(record[1:]) if self._fits(len(record.value) + ROW_OVERHEAD_BYTES) else TOO_LARGE
 
     def _range(self, operation: list[Any]) -> Result:
         _, ns, start, stop, keys_max = operation
         rows: list[list[Any]] = []
         for page in self._kv.pages(ns, start, stop):
-            for record in page[: keys_max - len(rows)]:
-                if not self._fits(len(record.key) + len(record.value) + 64):
+            for record in page[: keys_max - len(rows)] if keys_max else page:
+                if not self._fits(len(record.key) + len(record.value) + ROW_OVERHEAD_BYTES):
                     return TOO_LARGE
                 rows.append(list(record))
-            if len(rows) == keys_max:
+            if len(rows) == keys_max > 0:
                 break
         return rows
 

@@ -36,6 +36,7 @@ from quorate.core.errors import (
 )
 from quorate.core.fence import LOST, current_fence
 from quorate.core.forks import keep_loop_from_children, tell_children
+from quorate.core.group import fingerprints
 from quorate.core.group.fenced_commands import is_fenced
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
@@ -68,6 +69,8 @@ LEADER_S: Final = 2.0
 """How often a client that prefers the leader asks which host that is."""
 TRACED: Final = ("agents.", "runs.")
 """Prefixes of the calls that carry a trace context, because they send or store a message."""
+FINGERPRINTED: Final = ("group.", "jobs.")
+"""Prefixes of the calls whose fingerprint the client computes. For others, the host does."""
 VITAL: Final = ("pulse", "leases.renew")
 """Calls that bypass the limits and the send queue, so that a busy client keeps its leases."""
 FENCED: Final = (
@@ -196,7 +199,10 @@ class ClusterLink:
         vital = exchange.name in VITAL
         try:
             body = pack(args, exchange.what)
-            if exchange.name.startswith(TRACED) and (carried := tracing.capture()):
+            carried = tracing.capture() if exchange.name.startswith(TRACED) else None
+            if exchange.changes and not exchange.name.startswith(FINGERPRINTED):
+                carried = {**(carried or {}), fingerprints.CALLER: fingerprints.caller()}
+            if carried:
                 exchange.carried = codec.dumps(carried)
         except QuorateError as error:
             exchange.fail(error)

@@ -16,6 +16,7 @@ from typing import Any
 from quorate.core import tracing
 from quorate.core.acting_instance import acting_instance
 from quorate.core.background_calls import call_context
+from quorate.core.group.fingerprints import Attempt, current_attempt
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.old_retries import old_retry
 
@@ -31,6 +32,8 @@ def belong_to(activation: Any) -> None:
         old_retry.set("")
     if call_context.get():
         call_context.set(None)
+    if current_attempt.get():
+        current_attempt.set(None)
     acting_instance.set(activation)
     _acting.set((activation.name, activation.host_id))
 
@@ -53,6 +56,7 @@ def working(
         }
 
     token = request_id.set(id_)
+    attempt = current_attempt.set(Attempt(activation.name, id_) if id_ else None)
     try:
         name = what and f"{activation.cls.cls.__name__}.{what}"
         with tracing.handling(carried, name, kind, about):
@@ -60,6 +64,7 @@ def working(
     finally:
         with suppress(ValueError):  # closed from another context
             request_id.reset(token)
+            current_attempt.reset(attempt)
 
 
 @cache

@@ -18,6 +18,7 @@ from quorate.core.acting_instance import acting_instance
 from quorate.core.background_calls import begin_background
 from quorate.core.error_logging import Cause
 from quorate.core.errors import JobLost, NotFound, QuorateError, StorageFull, Timeout, UsageError
+from quorate.core.group.fingerprints import Attempt, current_attempt
 from quorate.core.group.large_values import Collected
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
@@ -351,6 +352,7 @@ class Worker:
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
+        current_attempt.set(Attempt(self._ref.name, job.id, job.stage))
         if job.errors:
             repeated_handler.set(f"queue {self._ref.name!r}")
         if "is_old_retry" in job._view:  # pyright: ignore[reportPrivateUsage]

@@ -23,6 +23,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.batching import Batcher, BatchLimits
+from quorate.core.group.fingerprints import is_reused
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import (
@@ -175,6 +176,9 @@ class Jobs:
         Returns:
             How many from the front had room, and the stored jobs whose IDs were known.
         """
+        first = self._find(queue, jobs[0][0]) if jobs and options.carried else None
+        if first and is_reused(first[0].carried, options.carried):  # a longer list must add nothing
+            return 1, [self._view(queue, jobs[0][0], *first)]
         encoded = encode_options(options)
         puts: list[Put] = [((*job, encoded), options.declared) for job in jobs]
         try:

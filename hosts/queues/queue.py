@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeV
 from quorate.core import tracing, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context
-from quorate.core.codec import decode_value, show_value
+from quorate.core.codec import canonical
 from quorate.core.errors import (
     LockLost,
     NotFound,
@@ -26,6 +26,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.fence import current_fence, refuse_if_lost, write_in_flight
+from quorate.core.group.fingerprints import FINGERPRINT, is_reused, reuse_error
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
@@ -33,11 +34,10 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import PAGE_ROWS, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
-from quorate.core.usage_warnings import warn_of_reused_id
 from quorate.hosts.agents.activation.activation import activation_of
-from quorate.hosts.agents.runs.call_scopes import is_repeated_step, is_replaying
+from quorate.hosts.agents.runs.call_scopes import is_replaying
 from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.repeated_attempts import repeated_handler, warn_if_repeated, warn_of_replay
+from quorate.hosts.model.repeated_attempts import warn_if_repeated, warn_of_replay
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
@@ -180,8 +180,7 @@ class Queue(Generic[V]):
                 awaited or cancelled only after the turn. In the body or a step of a run, the job is
                 enqueued once, however often the code is replayed or retried.
             **change: `timeout` in seconds, `request_id` and `retry`. The request ID becomes the
-                job's ID, and a second `put` with that ID creates no new job while the first is
-                kept.
+                job's ID. While that job is kept, repeating the `put` creates no new one.
 
         Returns:
             The job. Await it to get its result. If the ID was known, this is the stored job, with
@@ -189,8 +188,8 @@ class Queue(Generic[V]):
 
         Raises:
             Overloaded: The queue already has `jobs_max` unfinished jobs.
-            UsageError: An argument is invalid, or the value cannot be encoded or has the wrong
-                type.
+            UsageError: An argument is invalid, the value cannot be encoded or has the wrong type,
+                or the ID belongs to a put with other arguments.
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
@@ -221,6 +220,8 @@ class Queue(Generic[V]):
         if acting_instance.get():
             refuse_if_replaced()
             is_repeat = is_replaying()
+        if change:
+            options = self._with_fingerprint([data], options, change)
         id_ = change["request_id"] = self._id(change.get("request_id"))
         stored = data if len(data) <= VALUE_BYTES_MAX else await self._ref.stored(data, change)
 
@@ -228,7 +229,7 @@ class Queue(Generic[V]):
             if self._unsaid:
                 left_s = await self._declare_rules(left_s)
             if known := await self._jobs.put(left_s, self.name, id_, stored, options):
-                return await self._stored_job(known, data, left_s)
+                return await self._stored_job(known, options, left_s)
             if is_repeat:  # also with a request ID, if the first job has expired
                 warn_of_replay(f"a put into queue {self.name!r}")
             return Job(self._ref, {"id": id_, "data": data, "key": options.key})
@@ -241,15 +242,21 @@ class Queue(Generic[V]):
             error.request_id = id_
             raise
 
-    async def _stored_job(self, view: View, data: bytes, timeout: float | None) -> Job[V]:
-        """Return the job that a put of `data` found, and fetch its value if necessary."""
+    def _with_fingerprint(
+        self, values: Sequence[bytes], options: PutOptions, change: WriteKeywords
+    ) -> PutOptions:
+        """Add the fingerprint of a put under the caller's own ID to the context of its jobs."""
+        if (id_ := change.get("request_id")) is None:
+            return options
+        intent = [*map(canonical, values), *options._replace(carried=None, declared=None)]
+        fingerprint = self._transport.once.fingerprint(self.name, checks.job_id(id_), intent)
+        return options._replace(carried={**(options.carried or {}), FINGERPRINT: fingerprint})
+
+    async def _stored_job(self, view: View, options: PutOptions, timeout: float | None) -> Job[V]:
+        """Return the job that a put found, and fetch its value if necessary."""
+        if is_reused(view.get("carried"), options.carried):
+            raise reuse_error(f"queue {self.name!r}", view["id"])
         if "data" in view and not is_reference(view["data"]):
-            has_input = view.get("status") != "done" and not view.get("stage")
-            # A retry may compute another value, such as a timestamp, and rely on the ID to drop it.
-            is_retry = repeated_handler.get() or is_repeated_step() or is_replaying()
-            has_other_input = has_input and not is_retry and view["data"] != data
-            if has_other_input and show_value(view["data"], "a job") != decode_value(data):
-                warn_of_reused_id(f"queue {self.name!r}", view["id"])
             return Job(self._ref, view)
         try:
             return await self.get(view["id"], timeout=timeout)
@@ -316,6 +323,7 @@ class Queue(Generic[V]):
         self, values: list[bytes], options: PutOptions, change: WriteKeywords
     ) -> Sequence[Job[V]]:
         refuse_if_replaced()
+        options = self._with_fingerprint(values, options, change)
         named = change["request_id"] = self._id(change.get("request_id"))
         jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)
@@ -336,6 +344,8 @@ class Queue(Generic[V]):
                 count, existing = put_outcome(
                     await self._jobs.put_many(left_s, self.name, chunk, options)
                 )
+                if any(is_reused(job.get("carried"), options.carried) for job in existing):
+                    raise reuse_error(f"queue {self.name!r}", named)
                 known.update((job["id"], job) for job in existing)
                 if count > len(existing) and is_replaying():
                     warn_of_replay(f"a put into queue {self.name!r}")
@@ -348,7 +358,7 @@ class Queue(Generic[V]):
         try:
             await self._transport.once.again(attempt, **change)
             return [
-                await self._stored_job(known[id_], data, change.get("timeout"))
+                await self._stored_job(known[id_], options, change.get("timeout"))
                 if id_ in known
                 else Job(self._ref, {"id": id_, "data": data, "key": options.key})
                 for id_, data in jobs

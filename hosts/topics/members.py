@@ -15,6 +15,7 @@ from quorate.core.background_calls import begin_background, end_background
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.fingerprints import Attempt, current_attempt
 from quorate.core.retry import Retry
 from quorate.core.tasks import start_task
 from quorate.hosts.model.repeated_attempts import repeated_handler
@@ -34,6 +35,7 @@ Handle = Callable[[Row], Awaitable[object]]
 async def _call(handle: Handle, row: Row, is_repeated: bool) -> BaseException | None:
     """Run a handler. Return an error that is not an `Exception`, such as `GeneratorExit`."""
     acting_instance.set(None)  # a message is fenced by its claim, whoever started the worker
+    current_attempt.set(Attempt(row.topic, row.id))
     if is_repeated:
         repeated_handler.set(f"topic {row.topic!r}")
     try:

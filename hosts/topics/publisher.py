@@ -20,7 +20,7 @@ from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
-from quorate.core import tracing
+from quorate.core import codec, tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
 from quorate.core.fence import refuse_if_lost
 from quorate.core.group.applied_signal import AppliedSignal
@@ -202,13 +202,9 @@ class Publisher:
         def attempt(left_s: float) -> Awaitable[Receipt]:
             return self._once(row._replace(id=id_), request._replace(request_id=id_))
 
-        once = self._group.once
-        receipt = await once.again(
+        return await self._group.once.again(
             attempt, timeout=plane.left(request.until), request_id=id_, retry=request.retry
         )
-        if request.request_id:
-            once.warn_if_reused(f"topic {topic!r}", id_, receipt.version, row.subject)
-        return receipt
 
     async def _once(self, row: Row, request: UpdateRequest) -> Receipt:
         """Publish under a request ID, which an earlier call may have used at the other level."""
@@ -290,7 +286,10 @@ class Publisher:
         sent = (row.put(self._background.unique()), size_of(row))
         left_s = plane.left(request.until)
         request_id = request.request_id or None
-        index, term, answer = await group.once.propose(_thing_of(row), *sent, left_s, request_id)
+        intent = request_id and [*row.subjects, *map(codec.canonical, row.values)]
+        index, term, answer = await group.once.propose(
+            _thing_of(row), *sent, left_s, request_id, intent=intent
+        )
         results.raise_for(answer, core.what(row.topic))
         if request.session is not None:
             request.session.saw({}, index, 0)

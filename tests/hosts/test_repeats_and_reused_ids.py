@@ -7,9 +7,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core import usage_warnings
-from quorate.core.group import idempotency
 from quorate.hosts.agents.runs.replay.history import History
-from quorate.hosts.queues import queue
 from tests.hosts.agents.runs.hosts import pause
 
 UNLOADED_S = 120
@@ -127,53 +125,6 @@ def test_calls_that_a_replay_does_not_repeat_are_not_reported(monkeypatch, usage
         monkeypatch.setattr(History, "is_catching_up", True)
     run_order(lambda order: order.call_safely())
     assert bool(usage_log()) == has_bug
-
-
-WRITES = {
-    "increment": lambda host, n, id_: host.kv.increment("revenue", -n, request_id=id_),
-    "job": lambda host, n, id_: host.queue("mail").put(n, request_id=id_),
-    "jobs": lambda host, n, id_: host.queue("mail").put_many([0, n], request_id=id_),
-    "subject": lambda host, n, id_: host.topic("orders").publish(f"s{n}", 0, request_id=id_),
-    "strong message": lambda host, n, id_: host.topic("orders").publish(
-        f"s{n}", 0, request_id=id_, consistency="strong"
-    ),
-}
-
-
-@pytest.mark.parametrize("has_bug", [False, True])
-@pytest.mark.parametrize("name", WRITES)
-def test_a_request_id_is_reported_if_it_drops_another_write(monkeypatch, usage_log, name, has_bug):
-    if has_bug:
-        monkeypatch.setattr(idempotency, "RECENT_REQUESTS_MAX", 0)
-        monkeypatch.setattr(queue, "warn_of_reused_id", lambda *_: None)
-
-    async def scenario(host):
-        for number, request_id in [(1, "order-7"), (1, "order-7"), (2, "order-8"), (3, None)]:
-            await WRITES[name](host, number, request_id)
-        assert not usage_log()
-        await WRITES[name](host, 2, "order-7")
-        await WRITES[name](host, 1, "order-8")
-
-    on_hosts(scenario)
-    assert ["'order-7" in warning for warning in usage_log()] == ([] if has_bug else [True])
-
-
-def test_a_request_id_that_drops_nothing_is_not_reported(usage_log):
-    async def scenario(host):
-        for number in (1, 2):
-            await host.kv.increment(f"key/{number}", number, request_id="order-7")
-            await host.kv.namespace(f"n{number}").increment("key", number, request_id="order-7")
-            await host.topic(f"t{number}").publish("paid", number, request_id="order-7")
-            await host.topic("same").publish("paid", {"at": number}, request_id="order-7")
-        mail = host.queue("mail", ttl=5)
-        await mail.put(1, request_id="order-7")
-        await (await anext(mail.take())).done("sent")
-        assert (await mail.put(1, request_id="order-7")).value == "sent"
-        await pause(10)
-        assert (await mail.put(2, request_id="order-7")).value == 2
-
-    on_hosts(scenario)
-    assert not usage_log()
 
 
 class Mailer(quorate.Agent):

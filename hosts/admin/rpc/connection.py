@@ -27,6 +27,7 @@ from quorate.core.errors import (
     Unsupported,
 )
 from quorate.core.fence import LOST, Fence, Grant, current_fence
+from quorate.core.group import fingerprints
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.core.version import COMMAND_VERSION, VERSION
@@ -204,7 +205,9 @@ class CallHandler:
                 grant.lose("the client has reported that")
             current_fence.set(Fence((grant,), is_begun=True))
         try:
-            with tracing.resumed(codec.loads(request.carried) if request.carried else None, ""):
+            carried = codec.loads(request.carried) if request.carried else None
+            fingerprints.act_for(carried)
+            with tracing.resumed(carried, ""):
                 return await function(call, *checked(function, unpack(request.body), name))
         except QuorateError:
             raise

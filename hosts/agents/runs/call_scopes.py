@@ -107,12 +107,6 @@ def is_replaying() -> bool:
     return isinstance(scope, BodyScope) and scope.is_replaying
 
 
-def is_repeated_step() -> bool:
-    """Return whether the running step, or its run, has failed before."""
-    step = current_step.get()
-    return step is not None and bool(step[1].failures or step[0].journal.run.retries)
-
-
 def note_delay(error: Exception) -> None:
     """Show why a call is being repeated, as the last error of the running step."""
     if (step := current_step.get()) is not None:

@@ -396,7 +396,9 @@ class Runs(PublicApi):
         group, value = self._group, codec.dumps(check_retention(seconds))
         put = commands.put(retention.RETENTION_KEY, value, ns=retention.SETTINGS)
         options = change.get("timeout"), change.get("request_id"), change.get("retry")
-        _, _, answer = await group.once.propose(retention.SETTINGS, put, len(value), *options)
+        _, _, answer = await group.once.propose(
+            retention.SETTINGS, put, len(value), *options, intent=seconds
+        )
         results.raise_for(answer, "set the retention of runs")
 
     def get(self, id: str) -> Run[Any]:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from quorate.core import tracing
 from quorate.core.background_calls import begin_background, end_background
 from quorate.core.errors import Cancelled, Fenced, QuorateError, StorageFull, Timeout, Unavailable
+from quorate.core.group.fingerprints import Attempt, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.retry_policy import after_failure, retry_after_s
 from quorate.core.tasks import resolve, shield
@@ -363,6 +364,7 @@ class StepRunner:
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),
+            current_attempt.set(Attempt(self._activation.name, id_)),
             old_retry.set(self._journal.old_retry(job.began_ms)),
             step_owner.set(None if job.call.is_internal else self._activation),
         )

@@ -1,0 +1,116 @@
+"""Tells a repeat of a request from a different request that has the same ID.
+
+A fingerprint is stored with the ID. It is a digest of the request's arguments, followed by the
+caller if that is an attempt of a handler, a step or a run. A later attempt of the same work may
+repeat the request with other arguments, such as a new timestamp. `core/machine/request_ids.py`
+compares fingerprints.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextvars import ContextVar
+from hashlib import blake2b
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from quorate.core import codec
+from quorate.core.clock import fresh_random
+from quorate.core.errors import UsageError
+from quorate.core.machine import ops
+from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
+
+FINGERPRINT: Final = "r"
+"""The key of a fingerprint in the carried context of a job or a run."""
+CALLER: Final = "w"
+"""The key of `caller()` in the options of a message, and in the context of a client's call."""
+UNKNOWN_CALLER: Final = b"?"
+"""A client of the previous release. It may be retrying, so its requests get no fingerprint."""
+
+_attempts_begun = WeakKeyDictionary[asyncio.AbstractEventLoop, int]()
+
+
+def digest(*parts: object) -> bytes:
+    """Return a short hash of plain values."""
+    return blake2b(codec.dumps(parts), digest_size=DIGEST_BYTES).digest()
+
+
+class Attempt:
+    """One attempt of work that may run again. `work` is the same in all of its attempts."""
+
+    __slots__ = ("_work", "caller")
+
+    def __init__(self, *work: object, caller: bytes | None = None) -> None:
+        self._work = work
+        self.caller = caller
+
+    def identify(self) -> bytes:
+        """Return the digest of the work, followed by one that no other attempt has."""
+        if self.caller is None:
+            try:
+                loop = asyncio.get_running_loop()
+            except RuntimeError:  # a handler's thread
+                unique: object = fresh_random().random()
+            else:  # a simulation must give the same bytes each time
+                _attempts_begun[loop] = count = _attempts_begun.get(loop, 0) + 1
+                unique = [loop.time(), count]
+            self.caller = digest(*self._work) + digest(unique)
+        return self.caller
+
+
+current_attempt: Final = ContextVar[Attempt | None]("quorate_attempt", default=None)
+
+
+def caller() -> bytes:
+    """Identify the attempt that the running code belongs to. Returns b"" outside of one."""
+    attempt = current_attempt.get()
+    return b"" if attempt is None else attempt.identify()
+
+
+def act_for(context: Any) -> None:
+    """Attribute the current task to the caller in the context of a client's call."""
+    given = _field(context, CALLER)
+    is_valid = given is not None and len(given) in (0, 2 * DIGEST_BYTES)
+    current_attempt.set(Attempt(caller=given if is_valid else UNKNOWN_CALLER))
+
+
+def intent_of(command: Sequence[Any]) -> list[Any]:
+    """Return the parts of a write of keys, before any upload, that a repeat cannot change.
+
+    A repeat may have another lease, job token or lock claim, and its TTL starts later.
+    """
+    op = command[0]
+    if op == ops.TXN:
+        compares = [_compared(*compare[1:]) for compare in command[1]]
+        return [compares, *([intent_of(part) for part in branch] for branch in command[2:])]
+    if op in (ops.PUT, ops.COMPARE_AND_SET):
+        key, value, lease = command[2:5]
+        expiry = bool(lease) if isinstance(lease, int) else lease[0]
+        return [key, codec.canonical(value), expiry, command[5:] and _compared(key, *command[5:])]
+    return list(command[:3] if op == ops.JOB_FINISH else command)
+
+
+def _compared(key: str, target: str, operator: str, operand: Any) -> list[Any]:
+    if target in ("value", "decoded"):
+        return [key, operator, operand and codec.canonical(operand)]
+    is_of_key = target in ("version", "create", "mod", "exists", "count")
+    return [key, target, operator, operand if is_of_key else None]
+
+
+def is_reused(first: Any, second: Any) -> bool:
+    """Return whether the carried contexts of two requests with one ID belong to different ones."""
+    return not is_repeat(_field(first, FINGERPRINT) or b"", _field(second, FINGERPRINT) or b"")
+
+
+def _field(context: Any, key: str) -> bytes | None:
+    field = context.get(key) if context.__class__ is dict else None
+    return field if type(field) is bytes else None
+
+
+def reuse_error(what: str, request_id: str) -> UsageError:
+    """Return the error for a request to `what`, such as "queue 'mail'", that has another's ID."""
+    return UsageError(
+        f"{what}: request ID {request_id!r:.80} was already used with other arguments, so nothing "
+        "was changed: give each request its own request_id"
+    )
