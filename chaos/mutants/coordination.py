@@ -1,4 +1,4 @@
-"""Injected bugs in leases, rate limits, barriers and shared locks."""
+"""Injected bugs in leases, rate limits, barriers, shared locks and fences."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from quorate.core.group import barriers, lease_keeper, leases
 from quorate.core.group.guard_and_barrier_rows import Row
 from quorate.core.group.guards import guards, ledger, local_quota
 from quorate.core.group.lease_validity import LeaseValidity
-from quorate.core.machine import locks
+from quorate.core.machine import locks, machine
+from quorate.core.machine.fences import Fences
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant
 from quorate.hosts.client import interface
@@ -81,6 +82,13 @@ def by_own_slots(line: Iterable[Claimant]) -> Iterator[Claimant]:
     return (one for ahead, one in enumerate(line) if ahead < locks.decode_owner(one.owner)[0])
 
 
+class UncheckedFences(Fences):
+    """Only the sender checks that a write's lock is held."""
+
+    def holds(self, fence: bytes) -> bool:
+        return True
+
+
 CUTS: dict[str, Any] = {"kinds": ("isolate", "halves")}
 
 
@@ -109,6 +117,7 @@ MUTANTS = (
     ),
     mutant("barriers", "party-in-two-rounds", (barriers, "waiting_in", with_those_who_passed)),
     mutant("sharing", "reader-beside-a-writer", (locks, "holding", by_own_slots)),
+    mutant("fences", "fence-checked-by-sender", (machine, "Fences", UncheckedFences), world=CUTS),
     live_only(
         "lease-kept-beyond-its-end",
         (leases, "LeaseValidity", NonExpiringValidity),

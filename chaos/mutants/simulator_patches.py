@@ -147,7 +147,7 @@ def encode_newer(
     ack_low: int,
     batch: Sequence[tuple[Any, ...]],
     version: int = INITIAL_VERSION,
-    fences: Sequence[bytes | int] = (),
+    fences: Sequence[bytes] = (),
 ) -> bytes:
     """S15: now and then a batch is of a newer command version."""
     data = encode_batch(session, ack_low, batch, version, fences)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from quorate.chaos.mutants.catalogue import virtual_mutants
 from quorate.chaos.virtual.agents.subject import AgentsSubject
 from quorate.chaos.virtual.attempts.subject import AttemptsSubject
+from quorate.chaos.virtual.coordination.fences import FencesSubject
 from quorate.chaos.virtual.coordination.subject import (
     BarriersSubject,
     LimitsSubject,
@@ -37,6 +38,7 @@ SUBJECTS: dict[str, type[Subject]] = {
     LimitsSubject.name: LimitsSubject,
     BarriersSubject.name: BarriersSubject,
     SharingSubject.name: SharingSubject,
+    FencesSubject.name: FencesSubject,
     StoresSubject.name: StoresSubject,
     PartitionsSubject.name: PartitionsSubject,
     LevelsSubject.name: LevelsSubject,

@@ -220,7 +220,7 @@ class CommandVersions:
         session: int,
         ack_low: int,
         batch: Sequence[commands.Command],
-        fences: Sequence[bytes | int],
+        fences: Sequence[bytes],
     ) -> bytes:
         """Encode a batch that this host proposes."""
         version = self._group.machine.command_version

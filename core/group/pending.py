@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
-from itertools import groupby
 from operator import attrgetter
 from typing import Any, Protocol
 
@@ -93,13 +92,12 @@ class Batch:
         """[(sequence, operation, *arguments), ...]"""
         return [(pending.sequence, *pending.command) for pending in self.members]
 
-    def fences(self) -> list[bytes | int]:
-        """[fence, number of consecutive commands that have it, ...], or [] if none has a fence."""
-        runs: list[bytes | int] = []
-        if any(map(_FENCE, self.members)):
-            for fence, run in groupby(self.members, _FENCE):
-                runs += fence, len([*run])
-        return runs
+    def fences(self) -> list[bytes]:
+        """Return the fence of each command, or the one that all have, or [] if none has one."""
+        if not any(map(_FENCE, self.members)):
+            return []
+        fences = [*map(_FENCE, self.members)]
+        return fences[:1] if fences.count(fences[0]) == len(fences) else fences
 
 
 @dataclass(slots=True)

@@ -38,7 +38,7 @@ class SubmitDriver(Protocol):
     def submit(self, batch: bytes, on_refused: Callable[[Any], None]) -> None: ...
 
 
-EncodeBatch = Callable[[int, int, Sequence[tuple[Any, ...]], Sequence[bytes | int]], bytes]
+EncodeBatch = Callable[[int, int, Sequence[tuple[Any, ...]], Sequence[bytes]], bytes]
 """(session, ack_low, [(sequence, operation, *arguments)], fences) -> bytes"""
 
 

@@ -2,7 +2,7 @@
 
 A command is a tuple `(op, *arguments)` of plain values. A batch is the CBOR list `[version,
 session, ack_low, [[sequence, op, *arguments], ...]]` from one client session. If a command has a
-fence (`fences.py`), a fifth field divides the commands into runs: `[fence, count, ...]`.
+fence (`fences.py`), a fifth field lists the fence of each command, or the one fence of all.
 
 A higher version or an unknown operation comes from a newer release, and raises
 `UnsupportedCommand`, which stops the host before it can diverge (hazard S15 of
@@ -330,7 +330,7 @@ def encode_batch(
     ack_low: int,
     commands: Sequence[Command],
     version: int = INITIAL_VERSION,
-    fences: Sequence[bytes | int] = (),
+    fences: Sequence[bytes] = (),
 ) -> bytes:
     """Encode a batch of `(sequence, op, *arguments)` commands. Raises `LimitExceeded`.
 
@@ -344,7 +344,7 @@ def encode_batch(
     return codec.dumps([*batch, fences] if fences else batch)
 
 
-Batch = tuple[int, int, list[list[Any]], Sequence[Any]]
+Batch = tuple[int, int, list[list[Any]], Sequence[bytes]]
 """(session, ack_low, commands, fences); each command has a sequence and a known operation."""
 
 _KNOWN = frozenset(CHECKS)
@@ -377,15 +377,11 @@ def decode_batch(data: bytes) -> Batch | None:
     picked = _picked(commands)  # pyright: ignore[reportUnknownArgumentType]
     if not more:
         return session, ack_low, picked, ()
-    is_valid = len(more) == 1 and type(more[0]) is list and _are_runs(more[0], len(picked))
-    return (session, ack_low, picked, more[0]) if is_valid else None
-
-
-def _are_runs(runs: Any, total: int) -> bool:
-    fences, counts = runs[::2], runs[1::2]
-    if {*map(type, fences)} != {bytes} or {*map(type, counts)} != {int}:
-        return False
-    return len(fences) == len(counts) and min(counts) > 0 and sum(counts) == total
+    fences: Any = more[0]
+    is_valid = len(more) == 1 and fences.__class__ is list and len(fences) in (1, len(picked))
+    return (
+        (session, ack_low, picked, fences) if is_valid and {*map(type, fences)} == {bytes} else None
+    )
 
 
 def version_of(batch: bytes) -> int:

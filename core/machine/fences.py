@@ -6,7 +6,7 @@ A fence is the concatenation of its encoded claims. One that cannot be decoded i
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from quorate.core.machine import ops
@@ -38,6 +38,10 @@ class Fences:
         self._held = fx.held_fences
         self._tables = locks, elections
         self._repeat = repeat
+
+    def all_hold(self, fences: Sequence[bytes]) -> bool:
+        """Return whether every command of a batch has a fence, and all of these are held."""
+        return all(fences) and (self._held.issuperset(fences) or all(map(self.holds, fences)))
 
     def holds(self, fence: bytes) -> bool:
         """Return whether all claims of a fence are held."""

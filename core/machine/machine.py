@@ -13,7 +13,8 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import chain, repeat
+from itertools import chain, cycle, groupby, repeat
+from operator import itemgetter
 from typing import Any, Final
 
 from quorate.core import codec
@@ -231,31 +232,28 @@ class Machine(MachineReads):
             if batch is None:
                 self._malformed_batches += 1
             elif batch[3]:
-                self._apply_runs(*batch, applied)
+                self._apply_fenced(*batch, applied)
             else:
                 self._apply_batch(batch[0], batch[1], batch[2], applied)
         self._close_entry(index, term, applied)
         self._applying = False
         return applied
 
-    def _apply_runs(
+    def _apply_fenced(
         self,
         session_id: int,
         ack_low: int,
         commands: list[list[Any]],
-        runs: Sequence[Any],
+        fences: Sequence[bytes],
         applied: Applied,
     ) -> None:
         """Apply a batch with fences. No fenced command ends a claim, so one check covers a run."""
-        holds, fences = self._fences.holds, runs[::2]
-        if all(fences) and all(map(holds, fences)):
+        if self._fences.all_hold(fences):
             self._apply_batch(session_id, ack_low, commands, applied)
             return
-        start = 0
-        for fence, count in zip(fences, runs[1::2], strict=True):
-            run = commands[start : start + count]
-            self._apply_batch(session_id, ack_low, run, applied, is_refused=not holds(fence))
-            start += count
+        for fence, run in groupby(zip(cycle(fences), commands), itemgetter(0)):
+            is_refused, some = not self._fences.holds(fence), [command for _, command in run]
+            self._apply_batch(session_id, ack_low, some, applied, is_refused=is_refused)
 
     def _repeat(self, command: list[Any]) -> Result | None:
         """Return the result of a `ONCE` whose request is known, which changes nothing."""

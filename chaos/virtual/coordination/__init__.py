@@ -1,1 +1,1 @@
-"""The subjects `limits`, `barriers` and `sharing` (semaphores and shared locks)."""
+"""The subjects `limits`, `barriers`, `fences` and `sharing` (semaphores and shared locks)."""

@@ -28,7 +28,9 @@ PARTIES = 3
 SLOTS = 2
 
 
-class _Callers(Subject):
+class Callers(Subject):
+    """Each client repeats `_call`."""
+
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options)
         self._rng = random.Random(f"{self.name} {options.seed}")
@@ -68,7 +70,7 @@ class _Callers(Subject):
         return {"answered": self._answered}
 
 
-class LimitsSubject(_Callers):
+class LimitsSubject(Callers):
     """Takes of various sizes, some of which are partly refunded.
 
     No virtual time passes while a client runs. A take therefore counts at the moment when it
@@ -101,7 +103,7 @@ class LimitsSubject(_Callers):
         return [f"the limit of {AMOUNT} was exceeded: {total(most)} from {most[0].start:.3f} s on"]
 
 
-class BarriersSubject(_Callers):
+class BarriersSubject(Callers):
     """Uses a new barrier every second, with many rounds. Some callers time out early."""
 
     name = "barriers"
@@ -123,7 +125,7 @@ class BarriersSubject(_Callers):
         return [f"barrier {name}: {text}" for name, text in found.items() if text]
 
 
-class SharingSubject(_Callers):
+class SharingSubject(Callers):
     """Readers, writers and semaphore holders share one lock. Only unexpired holders count."""
 
     name = "sharing"

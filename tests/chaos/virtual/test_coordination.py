@@ -15,11 +15,16 @@ from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import USUAL
 from quorate.chaos.virtual.run import Run
 
-MUTANTS = virtual_mutants("limits", "barriers", "sharing")
+MUTANTS = virtual_mutants("limits", "barriers", "sharing", "fences")
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 KINDS = [(kind,) for kind in USUAL] if SOAK else [("halves", "kill", "pause")]
-KNOWN = {"limits": "was exceeded", "barriers": "passed early", "sharing": "too many concurrent"}
+KNOWN = {
+    "limits": "was exceeded",
+    "barriers": "passed early",
+    "sharing": "too many concurrent",
+    "fences": "of a lost lock",
+}
 """A fragment of the finding."""
 FIRST_SEEDS = {
     "limit-spent-in-a-cut": 8,
@@ -40,6 +45,17 @@ def test_the_checks_pass_under_faults(subject: str) -> None:
         assert report.verdict == "held", (seed, kinds, report.findings)
         answered += report.counts["answered"]
     assert answered > 10 * len(KINDS)
+
+
+@pytest.mark.parametrize("seed", range(200 if SOAK else 3))
+def test_no_write_of_a_lost_lock_is_applied_when_disks_are_lost_too(seed: int) -> None:
+    kinds = ("isolate", "halves", "kill", "pause", "wipe")
+    options = draw(
+        seed, ("fences",), kinds=kinds, all_kinds=True, per_s=1.0, hosts=(3, 5)[seed % 2]
+    )
+    report = Run(options, [SUBJECTS["fences"]]).run()
+    assert report.verdict == "held", report.findings
+    assert report.counts["writes"] > 10
 
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant.name)
