@@ -100,7 +100,8 @@ class Grant:
 class Fence:
     """The grants on which the writes of a context depend.
 
-    A fence `is_begun` if it belongs to a call that a release waits for.
+    A fence `is_begun` if it belongs to a call that a release waits for. That call stays fenced, so
+    what it leaves behind when it is cancelled cannot be applied after the release.
     """
 
     __slots__ = ("claims", "grants", "is_begun", "lost")
@@ -131,13 +132,13 @@ class Fence:
 
     def current(self, cluster: Cluster | None) -> Fence | None:
         """Return the part of this fence that applies to a write to `cluster` now."""
-        states = ("held", "lost", "draining") if self.is_begun else ("held", "lost")
         for grant in self.grants:
             grant.check_lease()
         grants = tuple(
             grant
             for grant in self.grants
-            if grant.state in states and (cluster is None or grant.is_in(cluster))
+            if (self.is_begun or grant.state in ("held", "lost"))
+            and (cluster is None or grant.is_in(cluster))
         )
         return Fence(grants, is_begun=self.is_begun) if grants else None
 
@@ -157,6 +158,7 @@ class Fence:
 
 
 current_fence: Final = ContextVar[Fence | None]("quorate_fence", default=None)
+_UNCHANGED: Final = nullcontext()
 
 
 def add_grant(grant: Grant) -> None:
@@ -180,9 +182,13 @@ def refuse_if_lost(cluster: Cluster) -> None:
         raise fence.error()
 
 
-@contextmanager
-def fenced_by(fence: Fence | None) -> Generator[None]:
+def fenced_by(fence: Fence | None) -> AbstractContextManager[object]:
     """Run a block under another caller's fence, or under none."""
+    return _UNCHANGED if fence is current_fence.get() else _fenced_by(fence)
+
+
+@contextmanager
+def _fenced_by(fence: Fence | None) -> Generator[None]:
     token = current_fence.set(fence)
     try:
         yield
@@ -191,13 +197,10 @@ def fenced_by(fence: Fence | None) -> Generator[None]:
             current_fence.reset(token)
 
 
-_UNFENCED: Final = nullcontext()
-
-
 def write_in_flight() -> AbstractContextManager[object]:
     """Make a release wait for a block that writes after an `await`, and keep its writes fenced."""
     fence = current_fence.get()
-    return _UNFENCED if fence is None or fence.is_begun else _WriteInFlight(fence)
+    return _UNCHANGED if fence is None or fence.is_begun else _WriteInFlight(fence)
 
 
 class _WriteInFlight:
@@ -212,7 +215,7 @@ class _WriteInFlight:
     def __exit__(self, *raised: object) -> None:
         if self._fence is not None:
             self._fence.end()
-        with suppress(ValueError):  # as in `fenced_by`
+        with suppress(ValueError):  # as in `_fenced_by`
             current_fence.reset(self._token)
 
 

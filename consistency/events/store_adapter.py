@@ -16,6 +16,7 @@ from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import codec
 from quorate.core.errors import Unreadable
+from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
 
@@ -87,6 +88,7 @@ class StoreLogStorage(BaseLogStorage):
     def put_now(self, key: str, value: Any, timeout: float | None) -> Awaitable[EventReceipt]:
         plane = self._plane
         plane.check()
+        refuse_weak_write(plane.group, self.store)
         deadline = plane.until(timeout)
         update = plane.replica.put(self._keyspace.name, key, codec.encode_value(value))
         return self._wait_durable(update, deadline)

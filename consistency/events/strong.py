@@ -24,6 +24,7 @@ from quorate.consistency.events.event import (
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
+from quorate.core.fence import Fence, current_fence, fenced_by
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results
@@ -53,6 +54,7 @@ class _PendingAppend:
     until: float
     size_bytes: int
     done: asyncio.Future[NewEvent] = field(repr=False)
+    fence: Fence | None = field(default_factory=current_fence.get)
 
     @property
     def alone(self) -> bool:
@@ -137,7 +139,8 @@ class StrongStrand:
             if not batch:
                 continue
             try:
-                await self._append(batch)
+                with fenced_by(batch[0].fence):
+                    await self._append(batch)
             except QuorateError as error:
                 _end(batch, error)
             except asyncio.CancelledError:
@@ -155,6 +158,10 @@ class StrongStrand:
                 _end([self._queue.popleft()], Timeout("the event was not appended in time"))
                 continue
             if batch and (one.alone or size_bytes + one.size_bytes > BATCH_BYTES_MAX):
+                break
+            if batch and (one.fence and one.fence.claims) != (
+                batch[0].fence and batch[0].fence.claims
+            ):
                 break
             batch.append(self._queue.popleft())
             size_bytes += one.size_bytes

@@ -37,6 +37,7 @@ from quorate.core import codec, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NotFound, UsageError, WrongType
+from quorate.core.fence import write_in_flight
 from quorate.core.pagination import Pages, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
@@ -151,7 +152,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 except NotFound:  # a strong write found the store deleted
                     until = began + self._plane.group.seconds(options.get("timeout"))
                     options["timeout"] = self._plane.left(until)
-        return await self._write(key, options, lambda asked: self._writes.put(key, data, asked))
+        with write_in_flight():
+            return await self._write(key, options, lambda asked: self._writes.put(key, data, asked))
 
     @resends_refusals
     async def update(
@@ -299,9 +301,10 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             check_key(key)
             return await self._write(key, how, lambda asked: self._writes.promote(key, asked))
 
-        return await self._plane.group.once.again(
-            attempt, timeout=timeout, request_id=request_id, retry=retry
-        )
+        with write_in_flight():
+            return await self._plane.group.once.again(
+                attempt, timeout=timeout, request_id=request_id, retry=retry
+            )
 
     async def operate(
         self, key: str, kind: str, op: str, args: list[Any], **options: Unpack[UpdateOptions]

@@ -39,6 +39,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group import read_modify_write
+from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
@@ -117,6 +118,7 @@ class DirectWrites:
             or self._writer.is_behind
         ):
             return None
+        refuse_weak_write(self._group, self._name)
         update = self._replica.put(self._name, key, value, floor=core.floor(key))
         return self._durable(update[2], update[3], level, seconds)
 
@@ -134,6 +136,7 @@ class DirectWrites:
         floor = core.floor(key)
         if floor:
             core.refuse_strong(key, kind)
+        refuse_weak_write(self._group, self._name)
         update = self._replica.operate(self._name, key, kind, op, args, floor=floor)
         return self._durable(update[2], update[3], level, seconds)
 
@@ -390,6 +393,7 @@ class Writes:
         core = self._core
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         if not core.is_home(key):
+            refuse_weak_write(self._plane.group, core.name)
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:
                 return receipt
@@ -453,6 +457,7 @@ class Writes:
             if wanted.wait_for > 1:
                 await self._admit_replication(key, wanted)
             self._core.refuse_deleted()
+            refuse_weak_write(plane.group, self._core.name)
             if request_id:
                 self._requests.admit(self._core, key, request_id)
             update = make(deps or None, past.stamp)

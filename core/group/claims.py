@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
+from threading import get_ident
 from types import TracebackType
 from typing import Any, cast
 
@@ -329,7 +330,7 @@ class Claim:
             release = self._give_up() if grant is self._grant else None
         if lost is None and grant.state != "lost":
             await self._wait_released(release, may_be_long=isinstance(raised, Exception | None))
-            lost = grant.error() if grant.state == "lost" and raised is None else None
+            lost = grant.error() if grant.why_lost and raised is None else None
         if lost is not None:
             raise lost
         # The tasks of a `TaskGroup` may learn of the loss before their block does.
@@ -420,7 +421,12 @@ async def _drain(
 ) -> results.Result | None:
     """Release a claim once its writes have ended, or it is lost."""
     loop, changed = drained.get_loop(), asyncio.Event()
-    grant.on_drained = partial(loop.call_soon_threadsafe, changed.set)
+    thread = get_ident()
+
+    def wake() -> object:  # a write may end on the loop of another client, in another thread
+        return changed.set() if get_ident() == thread else loop.call_soon_threadsafe(changed.set)
+
+    grant.on_drained = wake
     lease.when_lost(grant.lose)
     try:
         while grant.writes and grant.state != "lost":

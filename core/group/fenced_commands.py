@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from quorate.core.group.namespaces import CALLER_MAINTAINED, is_reserved
+from quorate.core.fence import Cluster, current_fence, refuse_if_lost
+from quorate.core.group.namespaces import CALLER_MAINTAINED, INTERNAL_STORE, is_reserved
 from quorate.core.machine import ops
 from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
 
@@ -36,8 +37,14 @@ def is_repeatable(command: Sequence[Any]) -> bool:
     return (command[-1] if command[0] == ops.WITH_UPLOADS else command)[0] in REPEATABLE
 
 
+def refuse_weak_write(cluster: Cluster, store: str) -> None:
+    """Raise `LockLost` if the caller knows that its lock is lost. No other host checks that."""
+    if current_fence.get() is not None and not INTERNAL_STORE.fullmatch(store):
+        refuse_if_lost(cluster)
+
+
 @lru_cache(maxsize=1024)
 def _is_of_program(namespace: str) -> bool:
     if namespace.startswith((STORE_PREFIX, "e:")):  # a store, or its event logs
-        return not namespace[2:].startswith("quorate.")
+        return not INTERNAL_STORE.fullmatch(namespace[2:])
     return not is_reserved(namespace) and namespace not in CALLER_MAINTAINED

@@ -81,7 +81,7 @@ class NameKeeper:
         self._renewal: asyncio.Task[Lease] | None = None
         self._task: asyncio.Task[None] | None = None
         self._watched_prefix: str | None = None
-        self._first: asyncio.Future[Registration] = group.own_loop.create_future()
+        self._first: asyncio.Future[Registration] = group.own_loop.loop.create_future()
         self._obstacle: QuorateError = Timeout("the name was not registered in time")
 
     # --- the lease --------------------------------------------------------------------------------

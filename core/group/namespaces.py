@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from quorate.core.errors import UsageError
@@ -10,6 +11,8 @@ RESERVED_PREFIXES: Final = ("quorate.", "s:", "e:", "c:")
 """Cluster records, and the strong records of stores, event logs and caches."""
 CALLER_MAINTAINED: Final = ("quorate.limits", "quorate.breakers", "quorate.barriers")
 """Clients write these through the key-value calls, and no host depends on them."""
+INTERNAL_STORE: Final = re.compile(r"quorate\.(agents|topics|requests\.\d+)")
+"""Exact names: earlier releases let a program name its own store `quorate.something`."""
 
 
 def is_reserved(name: str) -> bool:

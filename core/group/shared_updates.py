@@ -19,6 +19,7 @@ from itertools import pairwise
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from quorate.core.errors import OutcomeUnknown, Timeout, Unavailable
+from quorate.core.fence import current_fence, fenced_by
 from quorate.core.group.large_values import is_large
 from quorate.core.group.read_modify_write import (
     Modify,
@@ -174,6 +175,7 @@ class _Waiter:
         """A result or an error. None tells the caller to write by itself."""
         self.ended = asyncio.Event()
         self.is_sent = False
+        self.fence = current_fence.get()
         self.timer = queue.group.scheduler.call_later(self.left_s() + ANSWER_SLACK_S, self._check)
 
     def left_s(self) -> float:
@@ -352,7 +354,8 @@ class _UpdateChain:
     async def _settle(self, link: _ChainedWrite, write: Awaitable[Applied]) -> Applied:
         """Answer a link's callers, unless it has lost its compare."""
         try:
-            applied = await write
+            with fenced_by(link.waiter.fence):
+                applied = await write
             result = self._batch[0].writer.result(applied)
         except Exception as error:
             resolve(link.waiter.outcome, copy(error))

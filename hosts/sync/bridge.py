@@ -192,10 +192,18 @@ class Block:
         try:
             await self._left.wait()
         except asyncio.CancelledError as error:
+            if lost := next((grant for grant in self._grants if grant.state == "lost"), None):
+                self._lose(lost.error())
+                with suppress(asyncio.CancelledError):
+                    await self._left.wait()  # a revoked lock stays taken while the body runs
             self._raised = type(error), error, None
         try:
             await self._manager.__aexit__(*self._raised)
         except QuorateError as error:
+            self._lose(error)
+
+    def _lose(self, error: QuorateError) -> None:
+        if self.lost is None:
             self.lost = error
             for call in self.calls:
                 call.cancel()

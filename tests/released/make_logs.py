@@ -98,6 +98,16 @@ def crowded_requests(version):
         yield commands.once(number.to_bytes(16), 0, commands.txn([], [commands.get("large")]))
 
 
+def revoked_locks(version):
+    for lease in (7, 8):
+        yield commands.lease_grant(TTL_MS, lease)
+        yield commands.lock_acquire("lock", lease, b"owner", wait=True)
+        yield commands.election_campaign("election", lease, ONE, b"owner", wait=True)
+    yield commands.lease_revoke(7)
+    yield commands.lock_release("lock", 7, b"owner")
+    yield commands.lock_release("lock", 8, b"owner")
+
+
 SCENARIOS = {
     comparisons: (3, 4, 7, 9, 10, 11),
     tombstones: (3, 4, 7, 9, 10, 11),
@@ -106,6 +116,7 @@ SCENARIOS = {
     priorities_of_a_key: (7, 9, 10, 11),
     idle_workers: (7, 9, 10, 11),
     crowded_requests: (7, 9),
+    revoked_locks: (11,),
 }
 """The command versions for which each scenario is stored."""
 

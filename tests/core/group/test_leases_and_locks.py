@@ -148,9 +148,9 @@ async def test_a_deposed_leader_confirms_no_keepalive_and_expires_nothing(
 async def test_an_expired_lease_takes_names_and_keys_with_it_and_tells_the_holder() -> None:
     async with MiniGroup() as mini:
         b, c = mini.hosts["b"], mini.hosts["c"]
-        name = await b.registry.register("n", "b")
-        lost: list[str] = []
         session = await b.leases.session()
+        name = await b.registry.register("n", "b", lease=session)
+        lost: list[str] = []
         session.when_lost(lost.append)
         await b.kv.put("k", 1, lease=session.id)
         assert name.lease == session.id

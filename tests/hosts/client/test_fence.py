@@ -1,0 +1,34 @@
+"""A client's writes carry the locks of their caller."""
+
+import asyncio
+
+import pytest
+
+import quorate
+from tests.core.group.coordination import fence_support
+from tests.hosts.client.cluster_support import connected, scenario
+
+pytestmark = pytest.mark.processes
+
+
+@pytest.mark.parametrize("exercise", fence_support.SCENARIOS)
+@scenario
+async def test_through_a_client(exercise) -> None:
+    async with connected() as (host, client):
+        await exercise(client, host)
+
+
+@scenario
+async def test_the_lock_of_a_host_fences_a_client_and_a_thread() -> None:
+    def write() -> None:
+        asyncio.run_coroutine_threadsafe(client.kv.put("k", 1), client.loop).result()
+
+    async with connected() as (host, client):
+        fence_support.deafen(host)
+        with pytest.raises(quorate.LockLost):
+            async with host.lock("l"):
+                await fence_support.revoke(host)
+                with pytest.raises(quorate.LockLost):
+                    await client.request("kv.put", key="k", value=1)
+                await asyncio.to_thread(write)
+        assert await client.kv.get("k") is None

@@ -1,0 +1,51 @@
+"""A `with` block of the sync API fences its thread, and the threads that inherit its context."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context, copy_context
+
+import pytest
+
+import quorate
+from quorate import If, LockLost, Then
+from quorate.hosts.sync.wrappers import unwrap
+from tests.core.group.coordination import fence_support
+
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("sync")]
+
+
+@pytest.fixture(params=["host", "client"])
+def one(request):
+    return request.getfixturevalue(request.param)
+
+
+def revoke(host):
+    facade = unwrap(host)[1]
+    asyncio.run_coroutine_threadsafe(fence_support.revoke(facade), facade.loop).result()
+
+
+def test_the_cluster_refuses_the_writes_of_a_thread(one, host, monkeypatch):
+    monkeypatch.setattr(unwrap(one)[1].leases, "on_gone", lambda leases: None)
+    loss = pytest.raises(LockLost, match="revoked")
+    with ThreadPoolExecutor(1) as pool, loss, one.lock("outer"), one.lock("l", ttl=60) as lock:
+        assert one.kv.txn(If(lock.held), Then(quorate.put("fenced", 1))).succeeded
+        revoke(host)
+        for name, write in fence_support.WRITES.items():
+            with pytest.raises(LockLost):
+                write(one, name)
+        context = copy_context()
+        assert isinstance(pool.submit(context.run, one.kv.put, "k", 2).exception(), LockLost)
+    with pytest.raises(LockLost):
+        context.run(one.kv.put, "fenced", 2)
+    assert one.kv.delete("fenced").deleted
+
+
+def test_a_revoked_lock_stays_taken_until_the_body_has_ended(one, host):
+    with pytest.raises(LockLost), one.lock("l", ttl=3) as lock:
+        revoke(host)
+        Context().run(lock.wait_lost)
+        with pytest.raises(quorate.Timeout):
+            Context().run(lambda: host.lock("l", timeout=0.2).acquire())
+    with host.lock("l"):
+        context = copy_context()
+    context.run(one.kv.put, "after the release", 1)
