@@ -62,6 +62,8 @@ class StrongWrite(NamedTuple):
     index: int  # type: ignore[assignment]  # pyright: ignore[reportIncompatibleMethodOverride]
     version: int
     stamp: int
+    is_change: bool = True
+    """False for a delete that found no value."""
 
 
 def write_of(store: str, key: str, applied: Applied) -> StrongWrite | None:

@@ -20,7 +20,7 @@ from quorate.consistency.events.snapshot_policy import (
     Target,
 )
 from quorate.core import codec
-from quorate.core.errors import QuorateError, Unreadable
+from quorate.core.errors import QuorateError, Unavailable, Unreadable
 
 log = logging.getLogger("quorate.stores")
 
@@ -110,10 +110,11 @@ class FoldRunner:
         return [] if data is None else [Snapshot(dict(version), last.order, data)]
 
     async def _snapshots(self, fold_id: str, how: EventReadOptions) -> list[Snapshot | None]:
-        rows: list[Any] = []
+        rows: list[Any] = [None] * snapshot_policy.SLOTS
         for slot in range(snapshot_policy.SLOTS):
             key = self._keys.snapshot(fold_id, slot)
-            rows.append(await self._storage.fetch(key, "local", None, how.timeout))
+            with suppress(Unavailable):  # the events may be available without the key's owners
+                rows[slot] = await self._storage.fetch(key, "local", None, how.timeout)
         return [snapshot_policy.from_row(row) for row in rows]
 
     async def _best(

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from typing import Any, Literal, NamedTuple
 
 from quorate.consistency.events import event as named
-from quorate.consistency.events.event import STRONG, Event, Keys, Version
+from quorate.consistency.events.event import STRONG, Event, Keys, Version, VersionConflict
 from quorate.consistency.events.fold_runner import FoldRunner
 from quorate.consistency.events.local_writer import LocalEventWriter
 from quorate.consistency.events.log_storage import LogStorage
@@ -29,8 +29,11 @@ from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 _READ = "EventLog.read"
 READ_EVENTS_MAX = 10_000
 SNAPSHOT_EVERY_EVENTS = 100
+STRONG_READ_LEVEL: ReadLevel = "latest"
 LOOKUP_RATIO = 0.1
 """The share of a strong append's timeout that each lookup of its event ID may take."""
+_NO_EFFECT = {"durable": (True,), "on_partition": ("continue", "pause")}
+"""The options that say what a strong append does anyway."""
 Place = int | Mapping[str, int] | None
 """A position in a log: a version number for strong reads, otherwise a stamp or a version dict."""
 
@@ -98,8 +101,6 @@ class LogParts:
         self.own = LocalEventWriter(storage, self.keys, self.copies)
         self.seen: Version = {}
         """The version of the log that callers on this host have seen."""
-        self.strong_read_level: ReadLevel = "latest"
-        """The default read level if the log is strong."""
 
 
 class EventLog:
@@ -151,7 +152,7 @@ class EventLog:
         correlation_id: str | None = None,
         by: str | None = None,
         event_id: str | None = None,
-        expected_version: int | None = None,
+        expected_version: int | Mapping[str, int] | None = None,
         timeout: float | None = None,
         request_id: str | None = None,
         retry: Retry | int | None = None,
@@ -166,11 +167,12 @@ class EventLog:
             by: The author to store with the event.
             event_id: Makes the append idempotent at any level. If hosts append the same ID
                 concurrently, each reader sees one copy.
-            expected_version: Append only if the log has this version. Only for strong appends.
+            expected_version: Append only if `version()` would return this. Only for strong appends.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
             request_id: Used as `event_id` if that is omitted.
             retry: A `Retry` policy or a number of attempts. All attempts use the same event ID.
-            **options: See `UpdateOptions`. A strong append accepts only `session`.
+            **options: See `UpdateOptions`. `wait_for`, `replicas` and `durable=False` are for
+                weak appends, and make a log that names no level append eventually.
 
         Returns:
             A receipt with the stored event.
@@ -211,7 +213,8 @@ class EventLog:
         )
         made = named.in_trace(made, tracing.trace()[0])
         if level == "strong":
-            return await self._append_strong(made, expected_version, timeout, options)
+            is_named = bool(consistency or self._level)
+            return await self._append_strong(made, expected_version, is_named, timeout, options)
         if expected_version is not None:
             raise UsageError(
                 "expected_version is for strong appends only; pass consistency='strong'"
@@ -227,24 +230,48 @@ class EventLog:
         )
 
     async def _append_strong(
-        self, made: Event, expected: int | None, timeout: float | None, options: dict[str, Any]
+        self,
+        made: Event,
+        expected: Place,
+        is_named: bool,
+        timeout: float | None,
+        options: dict[str, Any],
     ) -> AppendReceipt:
-        if options.keys() - {"session"}:
-            raise UsageError(f"a strong append has no option {min(options.keys() - {'session'})!r}")
-        if expected is not None and (type(expected) is not int or expected < 0):
+        for name, value in sorted(options.items()):
+            if name != "session" and value not in _NO_EFFECT.get(name, ()):
+                raise UsageError(f"a strong append has no option {name}={value!r:.60}")
+        is_whole = isinstance(expected, Mapping)
+        if not is_whole and expected is not None and (type(expected) is not int or expected < 0):
             raise UsageError(f"expected_version is an int of 0 or more, not {expected!r}")
         session, first = check_session(options.get("session"), f"log {self.name!r}"), None
-        if made.event_id is not None:
-            group = self._storage.group
-            seconds, started = group.seconds(timeout), group.clock.monotonic()
-            first = await self._parts.copies.find(made.event_id, session, seconds * LOOKUP_RATIO)
+        group = self._storage.group
+        seconds, started = group.seconds(timeout), group.clock.monotonic()
+        weak = named.check_version(expected) if isinstance(expected, Mapping) else {}
+        number = weak.pop(STRONG, 0) if isinstance(expected, Mapping) else expected
+        if self._storage.has_weak_writes() or weak:
+            if made.event_id is not None:
+                first = await self._parts.copies.find(
+                    made.event_id, session, seconds * LOOKUP_RATIO
+                )
+            if first is None and (is_whole or (number is not None and not is_named)):
+                await self._compare_weak_events(weak, timeout)
             timeout = max(0.0, started + seconds - group.clock.monotonic())
         # The strong strand gets a copy of an earlier event: the caller asked for its guarantees.
-        done = await self._strong.append(first or made, expected, timeout)
+        done = await self._strong.append(first or made, number, timeout)
         repeated = done.repeated or first is not None
         self._note(done.event, repeated)
         self._storage.saw(done.event, session)
         return AppendReceipt(done.event, "strong", done.term, done.index, True, (), repeated, None)
+
+    async def _compare_weak_events(self, expected: Version, timeout: float | None) -> None:
+        """Raise `VersionConflict` unless the strands of weak events have these lengths."""
+        version = await self._reading.before_stamp(1 << 63, self._how("latest", None, timeout))
+        if {**version, STRONG: 0} != {**expected, STRONG: 0}:
+            raise VersionConflict(
+                f"log {self.name!r} is at version {version}: pass the result of version() as "
+                "expected_version",
+                version.get(STRONG, 0),
+            )
 
     def _note(self, event: Event, repeated: bool) -> None:
         self._counts["repeated" if repeated else "appended"] += 1
@@ -270,17 +297,16 @@ class EventLog:
     ) -> list[Event]:
         """Read a range of events in order.
 
-        In a `latest` or linearizable read, an integer position is the version of a strong event,
-        starting at 1. In other reads, it is a stamp. A position may also be a version dict
-        (`{strand: number}`).
+        A position is a version dict (`{strand: number}`), a stamp or, in a `latest` or
+        linearizable read, the version of a strong event, starting at 1.
 
         Args:
             from_: The first position to include. Defaults to the start of the log.
             to: The last position to include. Defaults to the end of the log.
             after: Instead of `from_`, read the events that are not in this version, including late
                 arrivals. `version_of` computes the version for the next page.
-            level: The read level. Defaults to `session` if a session is given, `latest` for an
-                agent's strong log, `linearizable` for a store's, and `local` otherwise.
+            level: The read level. Defaults to `session` if a session is given, `latest` for a
+                strong log, and `local` otherwise.
             session: The session to read in.
             limit: Return only the first this many events, from 1 to 10,000.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
@@ -320,17 +346,20 @@ class EventLog:
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
 
         Returns:
-            The number of strong events for a `latest` or linearizable read, which is what
-            `expected_version` compares. Otherwise `{strand: number}`.
+            The number of strong events for a `latest` or linearizable read, and otherwise
+            `{strand: number}`. If no level is named anywhere, it is that dict whenever the log has
+            weak events.
 
         Raises:
             Unavailable: The read level could not be satisfied before the deadline.
         """
         how = self._how(level, session, timeout)
-        if how.is_numbered:
-            await self._reading.strands(how._replace(level="linearizable"))
+        if how.is_numbered and (level or self._level):
+            await self._storage.wait_for_strong(timeout)
             return self._strong.length()
-        return await self._reading.before_stamp(1 << 63, how)
+        version = await self._reading.before_stamp(1 << 63, how)
+        is_count = how.is_numbered and version.keys() <= {STRONG}
+        return version.get(STRONG, 0) if is_count else version
 
     @staticmethod
     def version_of(events: list[Event], before: Mapping[str, int] | None = None) -> Version:
@@ -458,11 +487,11 @@ class EventLog:
         if level is None:
             strong = self._level in ("strong", None) and session is None
             weak_level = "local" if session is None else "session"
-            level = self._parts.strong_read_level if strong else weak_level
+            level = STRONG_READ_LEVEL if strong else weak_level
         return EventReadOptions(level, session, timeout)
 
     async def _version(self, place: Place, how: EventReadOptions) -> Version:
-        if isinstance(place, int) and how.is_numbered:
+        if isinstance(place, int) and how.is_number(place):
             return await self._reading.up_to(place, how)
         if isinstance(place, int) or place is None:
             raise UsageError("after= takes a version of the log (log.version_of), not a number")
@@ -472,7 +501,7 @@ class EventLog:
         """Return the version of the log just before a position."""
         if place is None or place == 0:
             return {}
-        if isinstance(place, int) and how.is_numbered:
+        if isinstance(place, int) and how.is_number(place):
             return await self._reading.up_to(place - 1, how)
         if isinstance(place, int):
             return await self._reading.before_stamp(place, how)
@@ -481,7 +510,7 @@ class EventLog:
     async def _target(self, place: Place, how: EventReadOptions) -> Target:
         if place is None:
             return Target()
-        if isinstance(place, int) and not how.is_numbered:
+        if isinstance(place, int) and not how.is_number(place):
             return Target(stamp=place)
         return Target(version=await self._version(place, how))
 

@@ -43,6 +43,14 @@ class LogStorage(Protocol):
         """Whether this host has every key of the store."""
         ...
 
+    def has_weak_writes(self) -> bool:
+        """Whether the store may have events outside the strong strand."""
+        ...
+
+    async def wait_for_strong(self, timeout: float | None) -> None:
+        """Wait until this host has every acknowledged strong event."""
+        ...
+
     def acks_locally(self) -> bool:
         """Whether an update without options is acknowledged from this host's disk, always."""
         ...

@@ -129,6 +129,10 @@ class EventIdIndex:
 # one look-up and one heap operation, and the start of a page is found by binary search.
 
 
+STAMP_MIN = 1 << 48
+"""Above every version, and below the stamp of any time after February 1970."""
+
+
 class EventReadOptions(NamedTuple):
     """The level, session and timeout of a read."""
 
@@ -142,8 +146,12 @@ class EventReadOptions(NamedTuple):
 
     @property
     def is_numbered(self) -> bool:
-        """Whether an integer position is the version of a strong event, and not a stamp."""
+        """Whether the read includes every strong event."""
         return self.level in STRONG_READ_LEVELS
+
+    def is_number(self, position: int) -> bool:
+        """Return whether an integer position is the version of a strong event, and not a stamp."""
+        return self.strong or (self.is_numbered and position < STAMP_MIN)
 
     @property
     def weak_level(self) -> Any:
@@ -163,10 +171,12 @@ class LogReader:
     async def strands(self, how: EventReadOptions) -> list[str]:
         """Wait for the read level, and return the names of the strands."""
         if how.is_numbered:
-            await self._storage.group.read_point("linearizable", how.timeout)
+            await self._storage.wait_for_strong(how.timeout)
         if how.strong:
             return [STRONG]
         await self._storage.wait_readable(how.weak_level, how.session, how.timeout)
+        if how.is_numbered and not self._storage.has_weak_writes():
+            return [STRONG]
         return [STRONG, *sorted(await self._storage.elements(self._keys.strands, None, None))]
 
     async def get(self, strand: str, number: int, how: EventReadOptions) -> Event | None:
@@ -224,7 +234,7 @@ class LogReader:
         """Return the version that ends with the strong event `number`."""
         if how.strong or number < 1:
             return {STRONG: number}
-        await self._storage.group.read_point("linearizable", how.timeout)
+        await self._storage.wait_for_strong(how.timeout)
         event = self._strong.get(number)
         older = await self.before_stamp(1 << 63 if event is None else event.stamp, how)
         return older | {STRONG: number}

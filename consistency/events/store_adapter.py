@@ -10,12 +10,13 @@ from quorate.consistency.events.log_storage import EventReceipt
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.levels import add_advice
 from quorate.consistency.store.options import check_session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import codec
-from quorate.core.errors import Unreadable
+from quorate.core.errors import NoQuorum, Unreadable
 from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
@@ -37,6 +38,12 @@ class BaseLogStorage:
 
     def stamp(self, floor: int) -> int:
         return self._plane.replica.hlc.now(floor)
+
+    def has_weak_writes(self) -> bool:
+        return True
+
+    async def wait_for_strong(self, timeout: float | None) -> None:
+        await self.group.read_point("linearizable", timeout)
 
     def on_problem(self, text: str) -> None:
         self._plane.on_problem(text)
@@ -64,6 +71,16 @@ class StoreLogStorage(BaseLogStorage):
 
     def is_whole(self) -> bool:
         return self._keyspace.whole
+
+    def has_weak_writes(self) -> bool:
+        return self._plane.has_weak_writes(self.store)
+
+    async def wait_for_strong(self, timeout: float | None) -> None:
+        try:
+            await super().wait_for_strong(timeout)
+        except NoQuorum as error:
+            add_advice(error)
+            raise
 
     def acks_locally(self) -> bool:
         return self._acks_locally

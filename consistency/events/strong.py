@@ -22,6 +22,7 @@ from quorate.consistency.events.event import (
     to_row,
 )
 from quorate.consistency.events.log_storage import LogStorage
+from quorate.consistency.store.levels import add_advice
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
 from quorate.core.fence import Fence, current_fence, fenced_by
@@ -142,6 +143,7 @@ class StrongStrand:
                 with fenced_by(batch[0].fence):
                     await self._append(batch)
             except QuorateError as error:
+                add_advice(error)
                 _end(batch, error)
             except asyncio.CancelledError:
                 _end([*batch, *self._queue], Stopped("the host is stopping"))

@@ -1,12 +1,11 @@
 """Sends a replica's identity and replication progress to its peers.
 
-It also tells them which stores have weak writes here, so that a strong read of any other store need
-not ask this host.
+It also tells them which stores have had weak writes, so that a strong read of any other store need
+not ask an owner. Peers pass that on, so a host learns it even while all owners are down.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 from zlib import crc32
@@ -20,7 +19,7 @@ REPEAT_TICKS = 20
 
 
 def _checksum(store: str) -> int:
-    """Return a short stand-in for a store's name. A collision costs only a needless request."""
+    """Return a short stand-in for a store's name. A collision costs only needless requests."""
     return crc32(store.encode())
 
 
@@ -37,28 +36,38 @@ class Announcements:
         self._is_due = False
         stores = self.replica.key_states.stores
         self._used_stores = [_checksum(name) for name in stores if stores[name].has_had_keys]
-        """The stores that have had keys here. The list only grows."""
+        """The stores that have had keys on any host. The list only grows."""
+        self._is_used = set(self._used_stores)
         self._sent_stores: dict[str, int] = {}
         """By peer, how many of `_used_stores` it has been sent since the last `hello`."""
-        self._stores_of: dict[str, set[int]] = {}
-        """By peer, its `_used_stores`. A peer has no entry before its `hello`."""
+        self._greeted: set[str] = set()
 
     def on_first_key(self, store: str) -> None:
         """Announce a store's first key without waiting for the next tick."""
-        self._used_stores.append(_checksum(store))
+        self._add(_checksum(store))
         if not self.replica.key_owners.everywhere and not self._is_due:
             self._is_due = True
             self.replica.scheduler.call_soon(self.tell)
 
     def on_stores(self, peer: str, checksums: list[int], *, is_hello: bool) -> None:
         """Record the stores that a peer has announced. A `hello` lists all of them."""
-        if is_hello or peer in self._stores_of:
-            self._stores_of.setdefault(peer, set()).update(checksums)
+        if is_hello:
+            self._greeted.add(peer)
+        for checksum in checksums:
+            self._add(checksum)
 
-    def with_keys(self, peers: Iterable[str], store: str) -> list[str]:
-        """Return the `peers` that have announced `store`, or that have sent no `hello` yet."""
-        checksum, announced = _checksum(store), self._stores_of
-        return [peer for peer in peers if peer not in announced or checksum in announced[peer]]
+    def _add(self, checksum: int) -> None:
+        if checksum not in self._is_used:
+            self._is_used.add(checksum)
+            self._used_stores.append(checksum)
+
+    def is_used(self, store: str) -> bool:
+        """Return whether any host is known to have had a key of `store`."""
+        return _checksum(store) in self._is_used
+
+    def awaited(self) -> list[str]:
+        """Return the members that have sent no `hello` yet."""
+        return [peer for peer in self.replica.key_owners.others() if peer not in self._greeted]
 
     def heads(self) -> Vector:
         """Return the last sequence number of each of this host's actors."""

@@ -6,7 +6,9 @@ stamp, so it never replaces a strong write that it has not seen, and never hides
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from quorate.consistency.replica.states import GROUP, RegisterEntry, RegisterState, Vector, joined
@@ -16,36 +18,36 @@ from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, view_of
 from quorate.core.errors import CompareFailed, StaleReplica, Unavailable
+from quorate.core.fence import unfenced
 
 OWNER_WAIT_S: Final = 0.5
 OWNER_WAIT_RATIO: Final = 0.25
-"""A strong call waits for an owner no longer than `OWNER_WAIT_S`, or this share of its timeout."""
+"""A call that can do without an owner waits `OWNER_WAIT_S`, or this share of its timeout."""
+ASK_AGAIN_S: Final = 0.05
 
 
 def may_be_weak_elsewhere(core: Keyspace, key: str) -> bool:
     """Return whether this host does not own the key, and the key may have a weak write."""
-    if core.whole:
-        return False
-    plane = core.plane
-    if plane.forwarded.last(core.name, key).owner or plane.replica.read(core.name, key):
-        return not core.is_home(key)
-    # The owners are computed last, because a store with only strong writes never needs them.
-    peers = plane.replica.announcements.with_keys(plane.replica.others(), core.name)
-    if not peers or core.is_home(key):
-        return False
-    return any(owner in peers and plane.context.is_up(owner) for owner in core.homes(key))
+    return not core.whole and core.plane.has_weak_writes(core.name) and not core.is_home(key)
 
 
 async def owner_view(
-    core: Keyspace, rpc: StoreRpc, key: str, until: float, after: Past = NO_PAST
+    core: Keyspace,
+    rpc: StoreRpc,
+    key: str,
+    until: float,
+    after: Past = NO_PAST,
+    *,
+    is_required: bool = False,
 ) -> View | None:
-    """Return the newest view of a key that this host does not own, or None on an owner.
+    """Return the newest view of a key that this host does not own, or None if it need not ask.
 
     The view, or this owner's replica, includes the session's updates in `after`. Those of
     unreachable hosts are excepted, because a strong call needs only a majority.
 
     Raises:
-        StaleReplica: The session's updates did not arrive by the deadline.
+        StaleReplica: By the deadline, the session's updates did not arrive or, if the view
+            `is_required`, no host that may have the key's weak writes answered.
     """
     plane = core.plane
     needed: Vector = {}
@@ -53,15 +55,30 @@ async def owner_view(
         writer = plane.replica.actors.get(actor, "")
         if writer == plane.host_id or plane.context.is_up(writer):
             needed[actor] = seq
-    if not core.is_home(key):
-        return await _ask_owner(core, rpc, key, until, needed)
-    if needed and not await plane.notification.until(lambda: core.covers(Past(needed)), until):
-        raise _session_error(core, key)
-    return None
+    if not needed and (core.whole or not plane.has_weak_writes(core.name)):
+        return None
+    is_first = True
+    while True:
+        if core.is_home(key):
+            covered = partial(core.covers, Past(needed))
+            if not await plane.notification.until(covered, until):
+                raise _session_error(core, key)
+            view, is_sure = None, not core.absent_holders(key) or bool(core.view(key).version)
+        else:
+            view, is_sure = await _ask_owner(core, rpc, key, until, needed, is_first=is_first)
+        if is_sure or not is_required or not plane.has_weak_writes(core.name):
+            return view
+        is_first = False
+        await plane.notification.wait(min(until, plane.clock.monotonic() + ASK_AGAIN_S))
+        plane.check()
+        if not plane.left(until):
+            raise unreachable_error(core.what(key), core.absent_holders(key) or core.homes(key))
 
 
-async def _ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float, needed: Vector) -> View:
-    """Return an owner's view or, if none answers in time, this host's own write or `NOTHING`.
+async def _ask_owner(
+    core: Keyspace, rpc: StoreRpc, key: str, until: float, needed: Vector, *, is_first: bool
+) -> tuple[View, bool]:
+    """Return the newest of an owner's view and this host's own write, and whether one answered.
 
     This host's copy counts only while it has an update that an owner may lack. Any other copy may
     be older than a delete whose tombstone has been collected.
@@ -69,11 +86,15 @@ async def _ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float, need
     plane = core.plane
     own = core.view(key) if core.after_own_update(key, NO_PAST).vector else NOTHING
     wait_s = min(OWNER_WAIT_S, plane.left(until) * OWNER_WAIT_RATIO)
-    limit = until if needed else plane.clock.monotonic() + wait_s
+    limit = plane.clock.monotonic() + wait_s if is_first and not needed else until
     past = Past(needed)
     write = plane.forwarded.last(core.name, key)
-    if write.version.stamp > core.floor(key):
+    is_awaited = is_first and write.version.stamp > core.floor(key)
+    if is_awaited:
         past = Past(joined(needed, {write.version.actor: write.version.seq}))
+    sent = own
+    if write.version.stamp > own.stamp:
+        sent = view_of(RegisterState([RegisterEntry(*write.version, write.value)], {}))
     level = "session" if past.vector else "local"
     try:
         view, index = await first_answer(
@@ -84,13 +105,23 @@ async def _ask_owner(core: Keyspace, rpc: StoreRpc, key: str, until: float, need
         if not is_weak(view) and view.stamp > core.floor(key):
             # That strong write may be the adoption of a weak write which the caller must see.
             await plane.notification.until(lambda: plane.strong.applied_index >= index, limit)
-        return view if view.stamp >= own.stamp else own
+        if view.version is None and not all(map(plane.context.is_up, plane.replica.others())):
+            await rpc.fetch(core, key, limit)  # refused if the owner took over without the value
     except Unavailable:
         if needed and core.reachable_owners(key):
             raise _session_error(core, key) from None
-    if write.version.stamp <= own.stamp:
-        return own
-    return view_of(RegisterState([RegisterEntry(*write.version, write.value)], {}))
+        return sent, False
+    own = own if is_first else sent
+    return view if view.stamp >= own.stamp else own, True
+
+
+def unreachable_error(what: str, hosts: Iterable[str]) -> StaleReplica:
+    """Return the error of a strong call that cannot see the weak writes of `hosts`."""
+    return StaleReplica(
+        f"{what}: the store has had writes that are not strong, and the hosts that keep them "
+        f"({', '.join(hosts)}) did not answer before the deadline; nothing was changed. Start "
+        "them, or remove them from the cluster if they are lost"
+    )
 
 
 def _session_error(core: Keyspace, key: str) -> StaleReplica:
@@ -103,6 +134,13 @@ def _session_error(core: Keyspace, key: str) -> StaleReplica:
 def is_weak(view: View) -> bool:
     """Return whether a view shows a plain value, or a delete, that is not strong."""
     return view.type == REGISTER and view.version is not None and view.version.actor != GROUP
+
+
+def crdt_of(core: Keyspace, key: str, remote: View | None) -> View | None:
+    """Return the view of the key's CRDT, if it has one. `remote` is the result of `owner_view`."""
+    view = remote or (core.crdt(key) and core.view(key))
+    is_crdt = view and view.type != REGISTER and view.exists
+    return view if is_crdt and core.record(key).value is None else None
 
 
 def newer_write(core: Keyspace, key: str, remote: View | None) -> View | None:
@@ -118,6 +156,7 @@ def newer_write(core: Keyspace, key: str, remote: View | None) -> View | None:
     return view if is_weak(view) and view.stamp > record.stamp and is_change else None
 
 
+@unfenced
 async def adopt(core: Keyspace, key: str, write: View, until: float) -> None:
     """Return once this host's strong record is at least as new as `write`.
 

@@ -24,6 +24,7 @@ from quorate.consistency.store.keyring import KEY_NAME, Keyring
 from quorate.consistency.store.lost_keys import LostKeys
 from quorate.consistency.store.owner_timeouts import OwnerTimeouts
 from quorate.consistency.store.shadowed_values import ShadowedValues
+from quorate.consistency.store.strong_changes import StrongChanges
 from quorate.consistency.store.waits import DurableQueue, MakeFuture, Notifier, ReplicationWaitQueue
 from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.admission import FULL_RETRY_AFTER_S
@@ -91,6 +92,7 @@ class StoreContext(ReplicaHooks):
         self.catalog = Catalog(group, kv, lambda definition: self.replica.define(definition))
         self.strong = StrongPlane(group, self._new_stamp, self.catalog)
         self.shadowed = ShadowedValues(self)
+        self.strong_changes = StrongChanges(group)
         self.backlog = StoreBacklog()
         self.forwarded = ForwardedWrites(group.clock.monotonic)
         # Each wait follows an update, for which the writer has checked the caller's loop.
@@ -304,6 +306,11 @@ class StoreContext(ReplicaHooks):
             return (*homes, self.host_id)
         return homes
 
+    def has_weak_writes(self, store: str) -> bool:
+        """Return whether a store has had weak writes, or a peer may be about to announce that."""
+        announcements = self.replica.announcements
+        return announcements.is_used(store) or any(map(self.context.is_up, announcements.awaited()))
+
     def is_member(self, host: str) -> bool:
         """Return whether `host` is a member. Nobody fetches the updates of a removed owner."""
         members = self.replica.key_owners.members
@@ -394,14 +401,16 @@ class StoreContext(ReplicaHooks):
     def on_deleted(self, store: str) -> None:
         """Stop replicating a deleted store, and pass its listeners to its successor."""
         self.replica.retire(store)
+        self.strong_changes.rename(store, self.catalog.storage_name(store))
         if store in self._listeners:
             self._listeners[self.catalog.storage_name(store)] = self._listeners.pop(store)
         self.notification.notify()
         self.conflict_notifier.notify()
 
-    def on_strong_applied(self) -> None:
+    def on_strong_applied(self, *, is_snapshot: bool) -> None:
         """Wake waiting calls after this host has applied more of the group's log."""
         self.strong.on_applied()
+        self.strong_changes.on_applied(is_snapshot=is_snapshot)
         self.notification.notify()
 
     async def wait_for_disk(self, until: float) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import NoQuorum, UsageError
 
 PlainLevel = Literal["strong", "session", "eventual"]
 """The update levels of values that are not CRDTs."""
@@ -38,6 +38,10 @@ class Bounded(NamedTuple):
 
 ReadLevel = ReadLevelName | Bounded
 StartFrom = Literal["strong", "newest"]
+ADVICE: Final = (
+    "A strong store needs a majority. To stay available without one, at the risk of stale reads "
+    'and lost updates, open the store with consistency="eventual"'
+)
 
 
 def default_level(options: Mapping[str, Any]) -> PlainLevel:
@@ -51,6 +55,12 @@ def default_level(options: Mapping[str, Any]) -> PlainLevel:
         or options.get("resolver") in ("siblings", "merge")
     )
     return "eventual" if is_weak else "strong"
+
+
+def add_advice(error: Exception) -> None:
+    """Make the error of a store say how to work without a majority."""
+    if type(error) is NoQuorum and not str(error).endswith(ADVICE):
+        error.args = (f"{error}. {ADVICE}",)
 
 
 def check_start_from(start_from: StartFrom | None) -> StartFrom | None:

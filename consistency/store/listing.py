@@ -1,6 +1,6 @@
 """Lists the keys of a store, from both planes and from all reachable hosts.
 
-A listing is not a snapshot: a key that is written during the listing may be missing.
+A page shows the strong records of one revision. Weak writes during the listing may be missing.
 """
 
 from __future__ import annotations
@@ -10,14 +10,18 @@ import heapq
 from collections.abc import Callable
 from contextlib import suppress
 
+from quorate.consistency.store.adoption import ASK_AGAIN_S, is_weak, unreachable_error
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import KEYS, StoreRpc
 from quorate.consistency.store.tokens import Past
-from quorate.core.errors import Unavailable, UsageError
+from quorate.core.errors import Unavailable
+from quorate.core.pagination import ALL_ROWS, check_limit
 
 KEYS_LIMIT_MAX_KEYS = 10_000
 PAGE_KEYS = 512
 SETTLE_TIMEOUT_S = 0.5
+PEER_SHARE_RATIO = 0.7
+"""A silent peer must leave time for the rest of the listing."""
 
 
 class Listing:
@@ -27,44 +31,77 @@ class Listing:
         self._core = core
         self._forward = forward
 
-    async def keys(self, prefix: str, after: str, limit: int, until: float) -> list[str]:
-        """See `Store.keys`. Raises `UsageError`."""
-        if type(limit) is not int or not 1 <= limit <= KEYS_LIMIT_MAX_KEYS:
-            raise UsageError(f"limit must be 1 to {KEYS_LIMIT_MAX_KEYS}, not {limit!r}")
-        await self.ready(prefix)
-        if self._core.whole:
-            return self.here(prefix, after, limit)
-        await self._core.plane.context.stays_cut_off(until)  # a starting host would omit keys
+    async def keys(
+        self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
+    ) -> list[str]:
+        """See `Store.keys`. `limit` may be `ALL_ROWS`. Raises `UsageError` or `Unavailable`."""
+        core, plane = self._core, self._core.plane
+        if limit != ALL_ROWS:
+            check_limit(limit, KEYS_LIMIT_MAX_KEYS)
+        if is_strong:
+            await core.refuse_without_majority(prefix, until)
+        elif not core.whole:
+            await plane.context.stays_cut_off(until)  # a starting host would omit keys
         found: list[str] = []
         start: str | None = after
         while start is not None and len(found) < limit:
-            page, start = await self._of_all_hosts(prefix, start, limit, until)
+            page, start = await self._page(prefix, start, limit, until, is_strong=is_strong)
             found += page
         return found[:limit]
 
-    async def _of_all_hosts(
-        self, prefix: str, after: str, limit: int, until: float
+    async def _page(
+        self, prefix: str, after: str, limit: int, until: float, *, is_strong: bool
     ) -> tuple[list[str], str | None]:
-        """Merge one page of every reachable host. Returns the keys and where to continue."""
+        """Merge one page of every host that is needed. Returns the keys and where to continue."""
         core, plane = self._core, self._core.plane
+        await self.ready(prefix)
+        is_alone = core.whole or (is_strong and not plane.has_weak_writes(core.name))
+        pages = [] if is_alone else await self._of_peers(prefix, after, limit, until, is_strong)
+        if is_strong:  # after the peers, so that none has listed a newer strong record
+            await plane.group.read_point("linearizable", plane.left(until))
         mine = self.here(prefix, after, limit)
-        question = [core.name, prefix, after, limit]
-        pages: list[list[str]] = await plane.gather(
-            self._forward.ask(peer, KEYS, question, plane.left(until))
-            for peer in plane.nearest(plane.replica.others())
-        )
+        if is_alone:
+            return mine, None
         last = min((page[-1] for page in (mine, *pages) if len(page) >= limit), default=None)
         own, listed = set(mine), {key for page in pages for key in page}
-        found: list[str] = []
-        for key in sorted(own | listed):
-            if (last is not None and key > last) or len(found) == limit:
-                break
+        keys = sorted(key for key in own | listed if last is None or key <= last)
+
+        def is_agreed(key: str) -> bool:
             # Some hosts may not have received this host's delete of the key yet.
             is_listed = key in listed and not plane.forwarded.last(core.name, key).is_delete
-            is_agreed = is_listed and (key in own or core.view(key).version is None)
-            if is_agreed or await self._settle(key, key in own, until):
+            return is_listed and (key in own or core.view(key).version is None)
+
+        found: list[str] = []
+        for key, is_known in [(key, is_agreed(key)) for key in keys]:  # before any `await`
+            if len(found) < limit and (is_known or await self._settle(key, key in own, until)):
                 found.append(key)
         return found, last
+
+    async def _of_peers(
+        self, prefix: str, after: str, limit: int, until: float, is_strong: bool
+    ) -> list[list[str]]:
+        """Return the first keys of each reachable peer. A strong listing needs every key's."""
+        core, plane = self._core, self._core.plane
+
+        async def ask(peer: str) -> tuple[str, list[str]]:
+            keys, size = list[str](), min(limit, KEYS_LIMIT_MAX_KEYS)
+            while True:
+                question = [core.name, prefix, keys[-1] if keys else after, size]
+                left_s = plane.left(until) * PEER_SHARE_RATIO
+                page = await self._forward.ask(peer, KEYS, question, left_s)
+                keys += page
+                if len(page) < size or len(keys) >= limit:
+                    return peer, keys
+
+        while True:
+            pages = dict(await plane.gather(map(ask, plane.nearest(plane.replica.others()))))
+            silent = [peer for peer in plane.replica.others() if peer not in pages]
+            if not is_strong or len(silent) < core.definition.replicas:
+                return list(pages.values())
+            await plane.notification.wait(min(until, plane.clock.monotonic() + ASK_AGAIN_S))
+            plane.check()
+            if not plane.left(until):
+                raise unreachable_error(f"{core.called}s", silent)
 
     async def _settle(self, key: str, exists_here: bool, until: float) -> bool:
         """Decide on a key about which this host and others disagree.
@@ -73,13 +110,15 @@ class Listing:
         """
         core, plane = self._core, self._core.plane
         if core.is_home(key):
-            return core.view(key).exists
+            return exists_here
         past = core.after_own_update(key, Past({}, plane.strong.applied_index))
+        is_strong_here = exists_here and plane.replica.read(core.name, key) is None
         for peer in core.reachable_owners(key):
             with suppress(Unavailable):
                 share_s = min(plane.left(until), SETTLE_TIMEOUT_S)
                 view, _ = await self._forward.read(core, peer, key, "session", past, share_s)
-                return view.exists
+                # A strong delete that only the owner shows is later than this page's revision.
+                return view.exists or (is_strong_here and not is_weak(view))
         return exists_here
 
     async def at_owner(
@@ -127,6 +166,8 @@ class Listing:
         def local(after: str, size: int) -> list[str]:
             return replica.keys_under(name, prefix, after, size)
 
+        if wanted is None and not replica.announcements.is_used(name):
+            return strong.keys(name, prefix, after, limit)
         alive = self._existing(local, after, limit, wanted)
         if strong.has_any(name):
             also = self._existing(

@@ -78,6 +78,15 @@ class Receipt(NamedTuple):
         )
 
 
+class NothingDeleted(Receipt):
+    """The receipt of a delete that found no value. Unlike any other receipt, it is false."""
+
+    __slots__ = ()
+
+    def __bool__(self) -> bool:
+        return False
+
+
 StoreReceipt = Receipt
 """The public name of this class. `quorate.Receipt` is the receipt of `host.kv`."""
 new_receipt, new_version, new_past = maker(Receipt), maker(Version), maker(Past)

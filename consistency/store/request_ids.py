@@ -11,21 +11,25 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import lru_cache, partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.ring.placement import TOGETHER, partition_of, point
+from quorate.consistency.store.adoption import OWNER_WAIT_RATIO, OWNER_WAIT_S
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.receipts import Receipt, Version
+from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import thing_of
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded
+from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.group.idempotency import key_of
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO, REQUESTS_SHARE_RATIO
+from quorate.core.version import COMMAND_VERSION
 
 STORE: Final = TOGETHER + "requests."
 """The name prefix of the ID stores. There is one such store for each replica count."""
@@ -54,6 +58,14 @@ def routes(store: str) -> dict[int, list[str]]:
 def made_before(deps: object, floor: int) -> Update:
     """Stand in for an update whose ID was found. It is called only if the ID has since expired."""
     raise NotCommitted("the request ID expired during this call; nothing was written")
+
+
+class FirstResult(NamedTuple):
+    """What is stored under an ID. Below command version 12, only the version is."""
+
+    version: Version
+    is_change: bool = True
+    fingerprint: bytes = b""
 
 
 class RequestIds:
@@ -91,8 +103,8 @@ class RequestIds:
         timeout_s, retry = self._plane.left(wanted.until), wanted.retry
         return await group.once.again(once, timeout=timeout_s, request_id=request_id, retry=retry)
 
-    async def find(self, core: Keyspace, key: str, wanted: UpdateRequest) -> Version | None:
-        """Return the version of the update with this request ID, if this host has it."""
+    async def find(self, core: Keyspace, key: str, wanted: UpdateRequest) -> FirstResult | None:
+        """Return the result of the update with this request ID, if this host has it."""
         name = f"{STORE}{core.definition.replicas}"
         if name not in self._counts:
             await self._ready(name, core.definition.replicas, wanted.until)
@@ -100,13 +112,26 @@ class RequestIds:
             self._plane.group.scheduler.call_later(SWEEP_S, partial(self._sweep, name))
         return self.peek(core, key, wanted.request_id)
 
-    def peek(self, core: Keyspace, key: str, request_id: str) -> Version | None:
+    def peek(self, core: Keyspace, key: str, request_id: str) -> FirstResult | None:
         """Like `find`, but synchronous. The ID store must already be open."""
         state = self._plane.replica.read(*self._place(core, key, request_id))
         if not isinstance(state, RegisterState) or not state.entries:
             return None
         kept = state.entries[-1].value
-        return None if kept is None else Version(*codec.loads(kept))
+        if kept is None:
+            return None
+        fields = codec.loads(kept)
+        return FirstResult(Version(*fields[:3]), *fields[3:5])
+
+    async def fetch(self, core: Keyspace, key: str, wanted: UpdateRequest, rpc: StoreRpc) -> None:
+        """Copy the ID from an owner of the key, if one answers soon."""
+        plane = self._plane
+        name, id_key = self._place(core, key, wanted.request_id)
+        if plane.replica.announcements.is_used(name):
+            ids = await self._ready(name, core.definition.replicas, wanted.until)
+            wait_s = min(OWNER_WAIT_S, plane.left(wanted.until) * OWNER_WAIT_RATIO)
+            with suppress(Unavailable):
+                await rpc.fetch(ids, id_key, plane.until(wait_s))
 
     def known(self, core: Keyspace, key: str, request_id: str) -> bool:
         """Return whether this host has the ID, without creating the store of IDs."""
@@ -136,9 +161,11 @@ class RequestIds:
             self._counts[name] -= 1
             self._added[name][scope] -= 1
 
-    def keep(self, core: Keyspace, key: str, request_id: str, version: Version) -> None:
+    def keep(self, core: Keyspace, key: str, request_id: str, result: FirstResult) -> None:
         """Store the ID. Call it in the same event loop iteration as the update."""
-        self._plane.replica.put(*self._place(core, key, request_id), codec.dumps(list(version)))
+        is_understood = self._plane.group.machine.command_version >= COMMAND_VERSION
+        fields = [*result.version, *(result[1:] if is_understood else ())]
+        self._plane.replica.put(*self._place(core, key, request_id), codec.dumps(fields))
 
     async def heard(
         self, core: Keyspace, key: str, version: Version, wanted: UpdateRequest

@@ -25,7 +25,7 @@ from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
 from quorate.consistency.store.owner_choice import answering_owner, first_answer
-from quorate.consistency.store.receipts import Receipt, Version
+from quorate.consistency.store.receipts import NothingDeleted, Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.consistency.store.waits import NEVER
@@ -287,11 +287,11 @@ class StoreRpc:
 
     def receipt(self, answer: Any, wanted: UpdateRequest) -> Receipt:
         """Return the receipt of a write that is not strong, and add the write to its session."""
-        actor, seq, stamp, replicas, durable, epoch = answer
+        actor, seq, stamp, replicas, durable, epoch, *is_change = answer
         vector = {actor: seq} if durable else {}
         if wanted.session is not None:
             wanted.session.saw(vector, 0, stamp)
-        return Receipt(
+        return (Receipt if all(is_change) else NothingDeleted)(
             wanted.level,
             "eventual" if wanted.level == "strong" else wanted.level,
             Version(actor, seq, stamp),

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Generic, Unpack, overload
 
 from quorate.consistency.cache.host_local_map import LocalLayer
@@ -17,7 +19,13 @@ from quorate.consistency.store.conflicts import Conflicts
 from quorate.consistency.store.context import Listener
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among, Keyspace, UpdateRequest
-from quorate.consistency.store.levels import PlainLevel, StartFrom, UpdateLevel, check_start_from
+from quorate.consistency.store.levels import (
+    PlainLevel,
+    StartFrom,
+    UpdateLevel,
+    add_advice,
+    check_start_from,
+)
 from quorate.consistency.store.listing import Listing
 from quorate.consistency.store.options import (
     Defaults,
@@ -31,18 +39,20 @@ from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import check_session, needs_check
-from quorate.consistency.store.visible_state import siblings_error
-from quorate.consistency.store.writes import OPTION_NAMES, DirectWrites, Writes
+from quorate.consistency.store.visible_state import REGISTER, siblings_error
+from quorate.consistency.store.writes import CUT_OFF, OPTION_NAMES, DirectWrites, Writes
 from quorate.core import codec, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
-from quorate.core.errors import NotFound, UsageError, WrongType
+from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
 from quorate.core.fence import write_in_flight
-from quorate.core.pagination import Pages, paged
+from quorate.core.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.core.typed import D, TypeForm, V, W
 from quorate.core.value_checks import check_text
+
+log = logging.getLogger("quorate.stores")
 
 LOCALLY: ReadOptions = {"level": "local"}
 Write = Callable[[UpdateRequest], Awaitable[Receipt]]
@@ -149,6 +159,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 began = self._plane.clock.monotonic() if level == "strong" else 0.0
                 try:
                     return await started
+                except NoQuorum as error:
+                    add_advice(error)
+                    raise
                 except NotFound:  # a strong write found the store deleted
                     until = began + self._plane.group.seconds(options.get("timeout"))
                     options["timeout"] = self._plane.left(until)
@@ -207,7 +220,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             **options: See `UpdateOptions`.
 
         Returns:
-            The receipt of the update.
+            The receipt of the update, which is true only if the key had a value.
 
         Raises:
             Unavailable: The update was not acknowledged. The error's `outcome` says whether it may
@@ -215,9 +228,16 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         """
         options = await self._ready(options)
         state = self._core.crdt(key)
-        if state is None:
+        is_weak = (options.get("consistency") or self._defaults.level_for(options)) != "strong"
+        if state is not None and (is_weak or not state.is_dead):
+            return await self.operate(key, state.kind, "reset", [], **options)
+        try:
             return await self._write(key, options, lambda asked: self._writes.put(key, None, asked))
-        return await self.operate(key, state.kind, "reset", [], **options)
+        except WrongType:  # only the key's owners have its CRDT
+            entry = await self.get_entry(key, level="local", timeout=options.get("timeout"))
+            if entry.type == REGISTER:
+                raise
+        return await self.operate(key, entry.type, "reset", [], **options)
 
     @resends_refusals
     async def cas(
@@ -478,8 +498,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     ) -> Pages[str]:
         """List keys in sorted order.
 
-        If this host does not have every key of the store, it also asks all reachable hosts. The
-        listing is not a snapshot, and omits keys that only unreachable hosts have.
+        A strong store lists the keys that `get` finds, and reads its strong data at one revision.
+        At other levels, the listing omits keys that only unreachable hosts have.
 
         Args:
             prefix: List only keys that start with this string.
@@ -492,14 +512,17 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
         Raises:
             UsageError: An argument is invalid.
-            Stopped: The host has stopped.
+            LimitExceeded: The listing is awaited without `limit`, and exceeds 14 MiB.
+            Unavailable: A strong store could not reach a majority, or the owners of weak writes.
         """
-        return paged(
-            lambda at, size: self._keys_behind(prefix, at, size, timeout),
-            after,
-            limit,
-            method="Store.keys",
-        )
+
+        async def read(at: str, size: int) -> Page[str]:
+            keys = await self._keys_behind(prefix, at, size, timeout)
+            if size == ALL_ROWS and cut(keys, size)[1]:
+                raise too_long("Store.keys")
+            return Page(keys, following(keys, size, str))
+
+        return Pages(read, after, limit, "Store.keys", is_snapshot=True)
 
     async def _keys_behind(
         self, prefix: str, after: str, limit: int, timeout: float | None
@@ -508,7 +531,14 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         check_text(after)
         until = self._plane.until(timeout)
         await self._ready({"timeout": timeout})
-        return await self._parts.listing.keys(prefix, after, limit, until)
+        keys = partial(self._parts.listing.keys, prefix, after, limit, until)
+        try:
+            return await keys(is_strong=self._level == "strong")
+        except CUT_OFF as error:
+            if self._defaults.on_partition != "degraded":
+                add_advice(error)
+                raise
+        return await keys(is_strong=False)
 
     def conflicts(self, *, after: bytes = b"", follow: bool = True) -> Conflicts:
         """Read the feed of conflicts that this host has detected.
@@ -535,7 +565,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         return self._current().core.versions_seen(key)
 
     def on_change(self, listener: Listener) -> Callable[[], None]:
-        """Subscribe to changes in this host's replica. Strong writes are not reported.
+        """Subscribe to every strong write, and to the other writes of keys that this host owns.
 
         Args:
             listener: Called with the store name and the key after each change. It must return
@@ -544,7 +574,21 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         Returns:
             A function that cancels the subscription.
         """
-        return self._plane.listen(self._storage_name, "", lambda _, key: listener(self.name, key))
+
+        def report(key: str) -> None:
+            try:
+                listener(self.name, key)
+            except Exception:  # it must not stop the replication that has called it
+                log.exception("a listener of store %r failed for key %.60r", self.name, key)
+
+        def cancel() -> None:
+            plane.strong_changes.forget(report)
+            cancel_weak()
+
+        plane = self._plane
+        cancel_weak = plane.listen(self._storage_name, "", lambda _, key: report(key))
+        plane.strong_changes.listen(self._storage_name, report)
+        return cancel
 
     # --- layers and logs --------------------------------------------------------------------------
 
@@ -624,6 +668,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             asked = wanted(core, self._defaults, key, options, crdt=crdt)
             try:
                 return await write(asked)
+            except NoQuorum as error:
+                add_advice(error)
+                raise
             except NotFound:
                 if not core.is_deleted:
                     raise
@@ -645,7 +692,11 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         asked = self._wanted_read(key, options, crdt=crdt)
         await self._ready(options)
         core, reads = self._core, self._reads if among is None else self._reads.asked_for(among)
-        seen = await reads.read(key, *asked, needs_version=needs_version)
+        try:
+            seen = await reads.read(key, *asked, needs_version=needs_version)
+        except NoQuorum as error:
+            add_advice(error)
+            raise
         if not core.is_deleted:
             return seen
         options = {**options, "timeout": self._plane.left(asked.until)}

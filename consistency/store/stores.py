@@ -23,7 +23,7 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.levels import ReadLevel
-from quorate.consistency.store.listing import Listing
+from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.merge_functions import check_merge, semantic_merge
 from quorate.consistency.store.options import Defaults
 from quorate.consistency.store.purge import purge_deleted
@@ -42,6 +42,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.version import COMMAND_VERSION
 
 REPLICAS_MAX_HOSTS = 64
 SIBLINGS_LIMIT_VALUES = 4096
@@ -285,7 +286,9 @@ class HostStores:
         if method == rpc.KEYS:
             _, prefix, after, limit = args
             await parts.listing.ready(str(prefix))
-            return parts.listing.for_peer(str(prefix), str(after), min(int(limit), 10_000))
+            return parts.listing.for_peer(
+                str(prefix), str(after), min(int(limit), KEYS_LIMIT_MAX_KEYS)
+            )
         key = check_key(args[1])
         if method in (rpc.FETCH, rpc.VERSION) and not parts.core.is_home(key):
             raise NotCommitted(f"host {self.plane.host_id!r} does not own key {key!r}")
@@ -363,7 +366,9 @@ class HostStores:
             receipt = await parts.writes.for_another(key, call, wanted)
         except NotFound as error:  # the requester may not know of the deletion yet
             raise NotCommitted(f"{parts.core.what(key)}: the store was just deleted") from error
-        return [*receipt.version, list(receipt.replicas), receipt.durable, receipt.epoch]
+        answer = [*receipt.version, list(receipt.replicas), receipt.durable, receipt.epoch]
+        is_understood = self.plane.group.machine.command_version >= COMMAND_VERSION
+        return [*answer, False] if is_understood and not receipt else answer
 
     def statistics(self) -> dict[str, object]:
         return {

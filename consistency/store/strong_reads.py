@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.store.visible_state import REGISTER, View, strong_view
+from quorate.consistency.store.visible_state import View, strong_view
 from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.errors import QuorateError, UsageError
 
@@ -31,7 +32,12 @@ class StrongReads:
     async def linearizable(self, key: str, until: float) -> View:
         """Read the last strong write, and warn if the key has a newer value."""
         core, plane = self._core, self._plane
-        await self._refuse_crdt_or_minority(key, "linearizable", until)
+        if (state := core.crdt(key)) is not None:
+            raise UsageError(
+                f"{core.what(key)} is a {state.kind}, which has no linearizable read; use local, "
+                "session or bounded(ms=)"
+            )
+        await core.refuse_without_majority(key, until)
         record = await self._record(key, until)
         if core.name not in plane.shadowed.warned_reads:
             if core.is_home(key):
@@ -47,19 +53,16 @@ class StrongReads:
         `after` is the session's past. With `needs_version`, `cas` accepts the result's version.
         """
         core = self._core
-        await self._refuse_crdt_or_minority(key, "latest", until)
+        await core.refuse_without_majority(key, until)
+        ask = partial(adoption.owner_view, core, self._forward, key, until, after, is_required=True)
         if after.vector or adoption.may_be_weak_elsewhere(core, key):
-            asking = adoption.owner_view(core, self._forward, key, until, after)
-            _, remote = await asyncio.gather(self._record(key, until), asking)
-            record = core.record(key)  # the owner may have been ahead of the first look
+            _, remote = await asyncio.gather(self._record(key, until), ask())
         else:
-            record = await self._record(key, until)
-            remote = None
-            if adoption.may_be_weak_elsewhere(core, key):  # an owner has announced it meanwhile
-                remote = await adoption.owner_view(core, self._forward, key, until)
-                record = core.record(key)
-        if remote and remote.type != REGISTER and remote.exists and record.value is None:
-            raise self._crdt_error(key, remote.type, "latest")
+            await self._record(key, until)
+            remote = await ask()  # an owner may have announced a weak write meanwhile
+        record = core.record(key)
+        if crdt := adoption.crdt_of(core, key, remote):
+            return crdt
         newer = adoption.newer_write(core, key, remote)
         if newer is None:
             return strong_view(record)
@@ -72,17 +75,6 @@ class StrongReads:
         # `cas` refuses this version. The writer's sequence number could match by chance.
         assert newer.version is not None
         return newer._replace(version=newer.version._replace(seq=record.version))
-
-    async def _refuse_crdt_or_minority(self, key: str, level: str, until: float) -> None:
-        if (state := self._core.crdt(key)) is not None:
-            raise self._crdt_error(key, state.kind, level)
-        await self._core.refuse_without_majority(key, until)
-
-    def _crdt_error(self, key: str, kind: str, level: str) -> UsageError:
-        return UsageError(
-            f"{self._core.what(key)} is a {kind}, which has no {level} read; use local, session "
-            "or bounded(ms=)"
-        )
 
     async def _record(self, key: str, until: float) -> StrongRecord:
         plane = self._plane

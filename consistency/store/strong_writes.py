@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import NamedTuple
 
 from quorate.consistency.replica.states import GROUP
@@ -11,7 +12,7 @@ from quorate.consistency.store import adoption
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.tokens import Past
-from quorate.consistency.store.visible_state import REGISTER, View
+from quorate.consistency.store.visible_state import View
 from quorate.consistency.strong_plane import (
     NEVER_WRITTEN,
     StrongRecord,
@@ -20,12 +21,12 @@ from quorate.consistency.strong_plane import (
     write_of,
 )
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, Refused, Siblings, WrongType
+from quorate.core.errors import NotCommitted, Refused, Siblings, StorageFull, WrongType
 from quorate.core.group.read_modify_write import Modify, UpdateTarget, WriteExtender
 from quorate.core.group.shared_updates import write_in_turn
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.limits import IDS_MAX
-from quorate.core.machine.ops import NO_VALUE
+from quorate.core.machine.ops import NO_VALUE, REPORT_VALUE
 from quorate.core.machine.write_batch import STORE_PREFIX
 
 
@@ -40,17 +41,25 @@ class StrongWrites:
     async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> StrongWrite:
         """Write a value; None deletes."""
         core, plane = self._core, self._plane
-        remote = None
-        if core.record(key).value is None:  # it could be a CRDT
+        remote = newer = None
+        if value is None or core.record(key).value is None:  # it could be a CRDT
             remote = await self._owner_view(key, wanted.until, NO_PAST)
-        return await plane.strong.put(
+        if value is None and (newer := adoption.newer_write(core, key, remote)):
+            # After the adoption, the group decides which of several deletes removes the value.
+            if not newer.conflict:
+                with suppress(StorageFull):
+                    await adoption.adopt(core, key, newer, wanted.until)
+                    newer = None
+        write = await plane.strong.put(
             core.name,
             key,
             value,
             floor=self._floor(key, wanted, remote),
+            version=REPORT_VALUE if value is None else -1,
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
         )
+        return write if newer is None else write._replace(is_change=newer.exists)
 
     async def update(self, key: str, function: Modify, wanted: UpdateRequest) -> StrongWrite:
         """Apply `function` to the key's value, after this host's earlier updates of the key."""
@@ -75,8 +84,9 @@ class StrongWrites:
             core.refuse_crdt(key, "a strong update")
             remote = None
         else:
-            after = NO_PAST if wanted.start_from == "strong" else wanted.after
-            remote = await self._owner_view(key, wanted.until, after)
+            is_latest = wanted.start_from is None
+            after = wanted.after if is_latest else NO_PAST
+            remote = await self._owner_view(key, wanted.until, after, is_required=is_latest)
         ignored, result = None, b""
         seen_stamp = math.inf
 
@@ -116,7 +126,7 @@ class StrongWrites:
         Raises `Refused`.
         """
         core, plane = self._core, self._plane
-        remote = await self._owner_view(key, wanted.until, wanted.after)
+        remote = await self._owner_view(key, wanted.until, wanted.after, is_required=not version)
         if adoption.is_weak(remote or core.view(key)):
             # A stale record could make a delete look as if it changed nothing.
             await plane.strong.read(core.name, key, plane.left(wanted.until))
@@ -181,11 +191,13 @@ class StrongWrites:
         forwarded = self._plane.forwarded.last(self._core.name, key).version
         return max(wanted.after.stamp, *(seen.stamp for seen in (state, view, forwarded) if seen))
 
-    async def _owner_view(self, key: str, until: float, after: Past) -> View | None:
+    async def _owner_view(
+        self, key: str, until: float, after: Past, *, is_required: bool = False
+    ) -> View | None:
         """Return `adoption.owner_view`. Raises `WrongType` if the owner has a CRDT."""
-        core = self._core
-        view = await adoption.owner_view(core, self._forward, key, until, after)
-        if view and view.type != REGISTER and view.exists and core.record(key).value is None:
+        core, rpc = self._core, self._forward
+        view = await adoption.owner_view(core, rpc, key, until, after, is_required=is_required)
+        if view and adoption.crdt_of(core, key, view):
             raise WrongType(
                 f"{core.what(key)} is a {view.type}: strong writes are for plain values; use its "
                 "typed handle"

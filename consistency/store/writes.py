@@ -17,12 +17,20 @@ from typing import Any, Final
 
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import GROUP, CrdtState, joined
+from quorate.consistency.store.adoption import may_be_weak_elsewhere
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.options import refuse_local_options
-from quorate.consistency.store.receipts import Receipt, Version, new_past, new_receipt, new_version
-from quorate.consistency.store.request_ids import RequestIds, made_before
+from quorate.consistency.store.receipts import (
+    NothingDeleted,
+    Receipt,
+    Version,
+    new_past,
+    new_receipt,
+    new_version,
+)
+from quorate.consistency.store.request_ids import FirstResult, RequestIds, made_before
 from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
@@ -43,6 +51,7 @@ from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
+from quorate.core.typed.defaults import own_copy
 
 # --------------------------------------------------------------------------------------------------
 # Delays the first updates after a restart briefly, so that the host can keep its actor.
@@ -103,7 +112,9 @@ class DirectWrites:
     ) -> Awaitable[Receipt] | None:
         """Start to write an encoded value. The caller must await the result at once."""
         core = self._core
-        if not core.whole and not core.is_home(key):
+        if not core.whole and (
+            may_be_weak_elsewhere(core, key) if level == "strong" else not core.is_home(key)
+        ):
             return None
         self._plane.check()
         seconds = self._group.seconds(timeout)
@@ -198,7 +209,10 @@ class Writes:
         if wanted.request_id and wanted.level != "strong":
             once, name = self._plane.group.once, self._core.name
             if any(once.is_done(thing_of(name, key, n), wanted.request_id) for n in (-1, 0)):
-                raise _used_at_another_level(self._core.what(key), wanted.request_id, "'strong'")
+                raise UsageError(
+                    f"{self._core.what(key)}: request ID {wanted.request_id!r} was already used at "
+                    "'strong'; nothing was written. Repeat the call at that level, or use a new ID"
+                )
 
     # --- plain values -----------------------------------------------------------------------------
 
@@ -235,8 +249,7 @@ class Writes:
         if wanted.level == "strong":
 
             def change(value: bytes | None) -> bytes:
-                present = default if value is None else codec.read_value(value, core.what(key))
-                return codec.encode_value(applied(function, present, value, core.what(key)))
+                return _modified(function, default, value, core.what(key))
 
             try_strong = partial(self._group.update, key, change)
             return await self._strong(key, wanted, try_strong, None, (function, default))
@@ -270,8 +283,7 @@ class Writes:
                 f"{core.what(key)}: {view.conflict}; read them with siblings() and put one value",
                 [codec.show_value(value, core.what(key)) for value in view.siblings],
             )
-        present = default if view.value is None else codec.read_value(view.value, core.what(key))
-        value = codec.encode_value(applied(function, present, view.value, core.what(key)))
+        value = _modified(function, default, view.value, core.what(key))
         return await self.make_here(key, self._putting(key, value), wanted)
 
     # --- the strong level -------------------------------------------------------------------------
@@ -290,10 +302,10 @@ class Writes:
         core.refuse_crdt(key, "a strong update")
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
         degraded = wanted.on_partition == "degraded"
-        if degraded and wanted.request_id and await self._requests.find(core, key, wanted):
-            return await self.make_here(key, made_before, wanted)
+        if wanted.request_id and may_be_weak_elsewhere(core, key):
+            await self._requests.fetch(core, key, wanted, self._forward)
         if self.made_locally(key, wanted.request_id):
-            raise _used_at_another_level(core.what(key), wanted.request_id, "a weaker level")
+            return await self.make_here(key, made_before, wanted)
         try:
             await core.refuse_without_majority(key, wanted.until)
             share = plane.clock.monotonic() + plane.left(wanted.until) * STRONG_SHARE_RATIO
@@ -313,7 +325,7 @@ class Writes:
         past = Past({}, write.index, write.stamp)
         if wanted.session is not None:
             wanted.session.saw({}, write.index, write.stamp)
-        return Receipt(
+        return (Receipt if write.is_change else NothingDeleted)(
             wanted.level,
             "strong",
             Version(GROUP, write.version, write.stamp),
@@ -404,7 +416,7 @@ class Writes:
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:
                 return receipt
-        return await self.make_here(key, make, wanted)
+        return await self.make_here(key, make, wanted, is_delete=_is_delete(call))
 
     def refuse_missing(self, key: str, past: Past) -> None:
         """Refuse to build on this owner's state of `key` if its value is on unreachable hosts.
@@ -441,7 +453,9 @@ class Writes:
                 "updates before the deadline; nothing was written"
             )
 
-    async def make_here(self, key: str, make: Make, wanted: UpdateRequest) -> Receipt:
+    async def make_here(
+        self, key: str, make: Make, wanted: UpdateRequest, *, is_delete: bool = False
+    ) -> Receipt:
         plane = self._plane
         past = wanted.after
         if not wanted.durable:
@@ -460,20 +474,22 @@ class Writes:
             refuse_weak_write(plane.group, self._core.name)
             if request_id:
                 self._requests.admit(self._core, key, request_id)
+            is_change = not is_delete or self._core.view(key).exists
             update = make(deps or None, past.stamp)
-            done = Version(own, update.seq, update.stamp)
+            done = FirstResult(Version(own, update.seq, update.stamp), is_change)
             if request_id:
                 self._requests.keep(self._core, key, request_id, done)
-        replicas = plane.me
+        version, replicas = done.version, plane.me
         if not wanted.durable:
             await plane.breathe()
         elif again:
-            replicas = await self._requests.heard(self._core, key, done, wanted)
+            replicas = await self._requests.heard(self._core, key, version, wanted)
         elif wanted.wait_for == 1:
-            await plane.durable.wait(done.seq, wanted.until)
+            await plane.durable.wait(version.seq, wanted.until)
         else:
-            replicas = await self._core.wait_held(key, done.seq, wanted.wait_for, wanted.until)
-        return self._forward.receipt((*done, replicas, wanted.durable, plane.epoch), wanted)
+            replicas = await self._core.wait_held(key, version.seq, wanted.wait_for, wanted.until)
+        answer = (*version, replicas, wanted.durable, plane.epoch, done.is_change)
+        return self._forward.receipt(answer, wanted)
 
     async def _admit_replication(self, key: str, wanted: UpdateRequest) -> None:
         """Raise `Overloaded` if enough owners would not have an update by its deadline."""
@@ -488,13 +504,11 @@ class Writes:
             await fail_soon(plane.group.own_loop.create_future(), refusal)
 
 
-def _used_at_another_level(what: str, request_id: str, level: str) -> UsageError:
-    return UsageError(
-        f"{what}: request ID {request_id!r} was already used at {level}; nothing was written. "
-        "Repeat the call at that level, or use a new ID"
-    )
+def _is_delete(call: list[Any]) -> bool:
+    return call[1] is None if call[0] == "put" else call[2] == "reset"
 
 
-def applied(function: Function, present: Any, stored: bytes | None, what: str) -> Any:
-    """Return `function(present)`. Raises `UsageError` if the result is awaitable or None."""
-    return read_modify_write.applied(function, present, None, what)
+def _modified(function: Function, default: Any, stored: bytes | None, what: str) -> bytes:
+    """Apply a user's function to an encoded value, or to `default`, and encode its result."""
+    present = own_copy(default) if stored is None else codec.read_value(stored, what)
+    return codec.encode_value(read_modify_write.applied(function, present, None, what))

@@ -85,7 +85,7 @@ def _put_stamped(command: Sequence[Any]) -> None:
     if type(stamp) is not int or not 0 <= stamp <= _STAMPS_MAX:
         _int("stamp", stamp, 0, _STAMPS_MAX)
     if type(version) is not int or not -1 <= version <= _IDS_MAX:
-        _int("expected version", version, ops.NO_VALUE)
+        _int("expected version", version, ops.REPORT_VALUE)
 
 
 def _increment(command: Sequence[Any]) -> None:

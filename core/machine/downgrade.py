@@ -23,6 +23,8 @@ def downgrade(command: Sequence[Any]) -> Sequence[Any]:
         return op, command[1], split_shape(command[2])[0], downgrade(command[3])
     if op == ops.WITH_UPLOADS:
         return op, command[1], downgrade(command[2])
+    if op == ops.PUT_STAMPED and command[-1] == ops.REPORT_VALUE:
+        return (*command[:-1], -1)
     if op == ops.TXN:
         branches = ([*map(downgrade, branch)] for branch in command[2:])
         return (op, [*map(_compare, command[1])], *branches)

@@ -79,3 +79,5 @@ WITH_UPLOADS: Final = 111
 
 NO_VALUE: Final = -2
 """As the `version` of `put_stamped`: the key must be missing or deleted. Since version 9."""
+REPORT_VALUE: Final = -3
+"""The same argument: any version, and the result says if the key had a value. Since version 12."""

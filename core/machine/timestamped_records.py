@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 from quorate.core import codec
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace
 from quorate.core.machine.large_values import has_references
-from quorate.core.machine.ops import NO_VALUE
+from quorate.core.machine.ops import NO_VALUE, REPORT_VALUE
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES
@@ -88,7 +88,10 @@ class TimestampedRecords:
         fx = self._fx
         if expected == NO_VALUE and not self._tombstones.applies_to(ns):
             return MALFORMED
-        if expected != -1:
+        report: tuple[bool, ...] = ()
+        if expected == REPORT_VALUE:
+            report = (not _has_no_value(self._kv.record_or_tombstone(ns, key)),)
+        elif expected != -1:
             present = self._kv.record_or_tombstone(ns, key)
             actual = [0, 0] if present is None else [present.version, present.mod_revision]
             if not (_has_no_value(present) if expected == NO_VALUE else expected == actual[0]):
@@ -96,7 +99,7 @@ class TimestampedRecords:
         if ns == AGENT_MESSAGES and value is not None:
             fx.agent_messages = (*fx.agent_messages, key)
         revision = fx.next_revision()
-        return [revision, *self.write(revision, ns, key, value, stamp)]
+        return [revision, *self.write(revision, ns, key, value, stamp), *report]
 
     def put_many(self, commands: list[list[Any]]) -> list[Result] | None:
         """Apply `plain_puts` with one store read and one write.

@@ -84,22 +84,22 @@ def _bytes_of(text: str, what: str) -> bytes:
         raise UsageError(f"invalid {what}: expected a value from an earlier response") from error
 
 
-def _existing(host: Host, name: str) -> handles.Store:
+def _existing(host: Host, name: str, consistency: str | None = None) -> handles.Store:
     stores = host.runtime.stores
     catalog = stores.parts.plane.catalog if stores.is_open else None
     if catalog is None or catalog.storage_name(name) not in stores.replica.stores():
         raise NotFound(
             f"no store {name!r} is known here; create it in a program with host.store({name!r})"
         )
-    return stores.request_handler.store(name)
+    return stores.request_handler.store(name, consistency=consistency)
 
 
-def _store(call: Call, request: OneStore) -> handles.Store:
+def _store(call: Call, request: OneStore, consistency: str | None = None) -> handles.Store:
     """Return an existing store, refusing quorate's internal ones."""
     from quorate.consistency.store.system_stores import refuse_internal_store
 
     refuse_internal_store(request.store)
-    return _existing(call.host, request.store)
+    return _existing(call.host, request.store, consistency)
 
 
 async def _session(call: Call, token: str | None) -> Session | None:
@@ -150,7 +150,8 @@ class Stores(Struct):
 def _summary(host: Host, name: str) -> Store:
     replica = host.runtime.stores.replica
     agreed = host.runtime.stores.request_handler.plane.catalog.agreed.get(name)
-    keys = sum(1 for _ in islice(replica.keys(name), KEYS_COUNTED_MAX + 1))
+    strong = host.runtime.stores.parts.plane.strong.keys(name, "", "", KEYS_COUNTED_MAX + 1)
+    keys = len({*strong, *islice(replica.keys(name), KEYS_COUNTED_MAX + 1)})
     conflicts = len(replica.conflicts(name, b"", CONFLICTS_COUNTED_MAX + 1))
     return Store(
         host.runtime.stores.parts.plane.catalog.public_name(name),
@@ -227,6 +228,7 @@ class ListKeys(OneStore):
     prefix: Annotated[str, "Only keys that start with this"] = ""
     after: Annotated[str, "Only keys after this one"] = ""
     limit: Limit = LIST_ITEMS_MAX
+    level: Annotated[Literal["latest", "local"], "local needs no majority"] = "latest"
 
 
 class StoreKeys(Page):
@@ -247,7 +249,7 @@ def _show_keys(body: Any, args: object) -> str:
         "store keys",
         "store prefix?",
         Argument("--after", metavar="KEY"),
-        "--limit",
+        "--limit --level",
         show=_show_keys,
     ),
     response=StoreKeys,
@@ -255,9 +257,9 @@ def _show_keys(body: Any, args: object) -> str:
 async def list_keys(call: Call, request: ListKeys) -> dict[str, Any]:
     """List a store's keys with a prefix, in order.
 
-    The list is not a snapshot, and omits keys that only unreachable hosts have.
+    At the level `local`, the list omits keys that only unreachable hosts have.
     """
-    found = await _store(call, request).keys(
+    found = await _store(call, request, "eventual" if request.level == "local" else None).keys(
         request.prefix, after=request.after, limit=request.limit + 1, timeout=call.timeout
     )
     return first_of("keys", found, request.limit)
@@ -366,6 +368,10 @@ class StoreReceipt(Struct):
     epoch: int
 
 
+class KeyDeleted(StoreReceipt):
+    deleted: Annotated[bool, "False if the key had no value"]
+
+
 def _receipt(receipt: Receipt) -> dict[str, Any]:
     return {
         **{name: getattr(receipt, name) for name in StoreReceipt.__struct_fields__},
@@ -447,7 +453,7 @@ async def put(call: Call, request: PutKey) -> dict[str, Any]:
     python="Store.delete",
     client="store.change",
     command=Command("store del", "store key", *WRITE_OPTIONS, show=_show_receipt),
-    response=StoreReceipt,
+    response=KeyDeleted,
     needs_majority=False,
 )
 async def delete(call: Call, request: WriteKey) -> dict[str, Any]:
@@ -456,7 +462,8 @@ async def delete(call: Call, request: WriteKey) -> dict[str, Any]:
     A CRDT is reset. Deleting a missing key succeeds.
     """
     store, options = _store(call, request), await _options(call, request)
-    return _receipt(await store.delete(request.key, **options))
+    receipt = await store.delete(request.key, **options)
+    return {**_receipt(receipt), "deleted": bool(receipt)}
 
 
 class Promote(OneStore):

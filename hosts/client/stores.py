@@ -15,7 +15,7 @@ from quorate.consistency.replica.definitions import check_store_name
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.options import Defaults
-from quorate.consistency.store.receipts import Entry, Receipt
+from quorate.consistency.store.receipts import Entry, NothingDeleted, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past, check_shape
@@ -158,7 +158,9 @@ class RemoteStore(Store):
             return self._transport.order("store.change", *call, timeout=left_s, **again)
 
         *fields, token = await self._call(carry, options, method, args)
-        return Receipt._make((*fields, IssuedToken(token)))
+        # A further field marks a delete that found no value.
+        kind = NothingDeleted if fields[len(Receipt._fields) - 1 :] else Receipt
+        return kind._make((*fields[: len(Receipt._fields) - 1], IssuedToken(token)))
 
     async def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Any:
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:

@@ -312,7 +312,7 @@ class Stores(StoreNotifier):
     def on_applied(self, is_snapshot: bool = False) -> None:
         """Handle newly applied Raft entries, or an installed snapshot."""
         if self._open is not None:
-            self._open.plane.on_strong_applied()
+            self._open.plane.on_strong_applied(is_snapshot=is_snapshot)
             events = self._host.folder.state.machine.entry_events
             keys = events[3::EVENT_FIELDS] if NAMESPACE in events[2::EVENT_FIELDS] else ()
             changed = is_snapshot or (keys and any(key.startswith(KEY_PREFIX) for key in keys))

@@ -13,6 +13,7 @@ from typing import Any, Final, Literal
 from quorate.consistency.store.options import check_names
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
+from quorate.core.version import PREVIOUS_RELEASE
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.settings.roles import demand
 
@@ -54,7 +55,8 @@ async def change(
     covering = b""
     with suppress(Unavailable):  # No session was ever used in this cluster.
         covering = receipt.token
-    return (*receipt[:-1], covering), token
+    mark = () if receipt or call.client.release == PREVIOUS_RELEASE else (False,)
+    return (*receipt[:-1], *mark, covering), token
 
 
 async def _exists(call: Call, store: str) -> bool:

@@ -318,7 +318,6 @@ class AgentLogs:
             keys = Keys(name, progress.keys.prefix)
             parts = LogParts(storage, name)
             parts.keys = keys
-            parts.strong_read_level = "latest"
             parts.strong = cast(Any, StrongRecords(progress, storage, keys))
             parts.copies = EventIdIndex(storage, keys, parts.strong)
             parts.own = cast(Any, ActivationStrand(progress, storage, keys, parts.copies))

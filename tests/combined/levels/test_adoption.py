@@ -215,7 +215,7 @@ def test_reads_of_a_store_with_only_strong_writes_ask_no_owner():
 
 
 def test_asking_an_owner_for_every_read_is_caught(monkeypatch):
-    monkeypatch.setattr(Announcements, "with_keys", lambda self, peers, store: peers)
+    monkeypatch.setattr(Announcements, "is_used", lambda self, store: True)
     with pytest.raises(AssertionError):
         run_scenario(reads_of_a_strong_only_store())
 

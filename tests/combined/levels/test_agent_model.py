@@ -7,7 +7,7 @@ import random
 import pytest
 
 import quorate
-from quorate.hosts.agents.state import agent_state, event_logs
+from quorate.hosts.agents.state import agent_state
 from quorate.hosts.agents.state.reads import StateReads
 from tests.combined.levels.support import (
     KEYS,
@@ -196,8 +196,7 @@ def strong_reads_ignore_weak_writes(monkeypatch):
 
 
 def strong_logs_ignore_weak_events(monkeypatch):
-    ignored = property(lambda parts: "linearizable", lambda parts, level: None)
-    monkeypatch.setattr(event_logs.LogParts, "strong_read_level", ignored, raising=False)
+    monkeypatch.setattr("quorate.consistency.events.log.STRONG_READ_LEVEL", "linearizable")
 
 
 def non_owners_never_ask(monkeypatch):

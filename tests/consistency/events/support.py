@@ -46,6 +46,12 @@ class Port:
     def is_whole(self) -> bool:
         return self.whole
 
+    def has_weak_writes(self) -> bool:
+        return True
+
+    async def wait_for_strong(self, timeout: float | None) -> None:
+        await self.group.read_point("linearizable", timeout)
+
     def acks_locally(self) -> bool:
         return self.plain
 
