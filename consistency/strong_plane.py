@@ -210,6 +210,7 @@ class StrongPlane:
         version: int = -1,
         timeout_s: float,
         request_id: str = "",
+        intent: object = None,
         stamp: int = 0,
     ) -> StrongWrite:
         """Write a value, or delete it if None, with `stamp` or else a new stamp above `floor`.
@@ -218,7 +219,7 @@ class StrongPlane:
         """
         new_stamp = self.new_stamp(stamp or floor)  # refuses a stamp that is too far ahead
         index, term, answer = await self.propose(
-            store, key, value, stamp or new_stamp, version, timeout_s, request_id
+            store, key, value, stamp or new_stamp, version, timeout_s, request_id, intent=intent
         )
         if results.is_failed(answer):
             raise_refusal(store, key, answer)
@@ -315,6 +316,8 @@ class StrongPlane:
         timeout_s: float,
         request_id: str = "",
         tries: int = -1,
+        *,
+        intent: object = None,
     ) -> Applied:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
         command = commands.put_stamped(key, value, stamp, STORE_PREFIX + store, version=version)
@@ -323,7 +326,7 @@ class StrongPlane:
         if request_id:
             thing = thing_of(store, key, tries)
             applied = await self._group.once.propose(
-                thing, command, size_bytes, timeout_s, request_id
+                thing, command, size_bytes, timeout_s, request_id, intent=intent
             )
         else:
             applied = await self._group.propose(command, size_bytes, timeout_s)

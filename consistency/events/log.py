@@ -20,8 +20,10 @@ from quorate.consistency.store.options import check_session
 from quorate.core import codec, tracing
 from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
-from quorate.core.errors import UsageError
+from quorate.core.errors import Unreadable, UsageError
+from quorate.core.group import fingerprints
 from quorate.core.group.watch import as_type
+from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.pagination import ALL_ROWS, PageBudget, check_limit, too_long
 from quorate.core.retry import Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
@@ -200,7 +202,10 @@ class EventLog:
                     **options,
                 )
 
-            return await once.again(attempt, timeout=timeout, request_id=name, retry=retry)
+            receipt = await once.again(attempt, timeout=timeout, request_id=name, retry=retry)
+            if event_id is None and request_id is not None:
+                self._refuse_reuse(request_id, event, receipt)
+            return receipt
         level = consistency or self._level or default_level(options)
         if level not in ("strong", "session", "eventual"):
             raise UsageError(f"consistency is strong, session or eventual, not {level!r}")
@@ -262,6 +267,16 @@ class EventLog:
         self._note(done.event, repeated)
         self._storage.saw(done.event, session)
         return AppendReceipt(done.event, "strong", done.term, done.index, True, (), repeated, None)
+
+    def _refuse_reuse(self, request_id: str, value: Any, receipt: AppendReceipt) -> None:
+        """Raise `UsageError` if the ID's event has another value, unless this may be a retry."""
+        intent = codec.canonical(codec.encode_value(value))
+        fingerprint = self._storage.group.once.fingerprint(self._keys.prefix, request_id, intent)
+        if receipt.repeated and not isinstance(receipt.event.value, Unreadable):
+            first = fingerprints.digest(codec.canonical(codec.encode_value(receipt.event.value)))
+            # An event does not say which work appended it, so any earlier attempt may have.
+            if not is_repeat(first + fingerprint[DIGEST_BYTES : 2 * DIGEST_BYTES], fingerprint):
+                raise fingerprints.reuse_error(f"log {self.name!r}", request_id)
 
     async def _compare_weak_events(self, expected: Version, timeout: float | None) -> None:
         """Raise `VersionConflict` unless the strands of weak events have these lengths."""

@@ -55,6 +55,10 @@ class UpdateRequest(NamedTuple):
     """See `Store.update`."""
     has_timeout: bool = True
     """False if `until` is only the default, which restarts while a key's queue advances."""
+    intent: object = None
+    """What a repeat under the caller's own request ID cannot change."""
+    fingerprint: bytes = b""
+    """The digest of `intent`, which a weak update stores with its ID."""
 
     @property
     def after(self) -> Past:

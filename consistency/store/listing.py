@@ -166,7 +166,7 @@ class Listing:
         def local(after: str, size: int) -> list[str]:
             return replica.keys_under(name, prefix, after, size)
 
-        if wanted is None and not replica.announcements.is_used(name):
+        if wanted is None and not replica.key_states.store(name).has_had_keys:
             return strong.keys(name, prefix, after, limit)
         alive = self._existing(local, after, limit, wanted)
         if strong.has_any(name):

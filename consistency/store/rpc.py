@@ -245,7 +245,7 @@ class StoreRpc:
             plane.timeouts.on_update(peer)
             options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:
-                options.append(wanted.request_id)
+                options += wanted.request_id, wanted.fingerprint
                 release = partial(plane.group.requests.notify, peer, RELEASE)
                 release = self._releases.setdefault(peer, release)
                 plane.group.once.tracker.add_record(wanted.request_id, release, wanted.request_id)
@@ -462,9 +462,10 @@ def wanted_of(options: Any, past: Past, until: float) -> UpdateRequest:
         raise UsageError("malformed options of an update")
     if replicas is not None and type(replicas) is not int:
         raise UsageError("malformed options of an update")
-    return UpdateRequest(
+    wanted = UpdateRequest(
         level, until, None, wait_for, durable, "continue", replicas, past, request_id
     )
+    return wanted._replace(fingerprint=bytes(more[1])) if more[1:] else wanted
 
 
 def _flat(past: Past) -> list[int]:

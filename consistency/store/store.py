@@ -31,16 +31,17 @@ from quorate.consistency.store.options import (
     Defaults,
     ReadOptions,
     UpdateOptions,
-    requested,
     wanted,
     wanted_read,
 )
 from quorate.consistency.store.reads import ReadResult, Reads
 from quorate.consistency.store.receipts import Entry, Receipt
+from quorate.consistency.store.rpc import packed
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.visible_state import REGISTER, siblings_error
 from quorate.consistency.store.writes import CUT_OFF, OPTION_NAMES, DirectWrites, Writes
+from quorate.consistency.strong_plane import thing_of
 from quorate.core import codec, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
@@ -165,8 +166,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 except NotFound:  # a strong write found the store deleted
                     until = began + self._plane.group.seconds(options.get("timeout"))
                     options["timeout"] = self._plane.left(until)
+        write = partial(self._writes.put, key, data)
         with write_in_flight():
-            return await self._write(key, options, lambda asked: self._writes.put(key, data, asked))
+            return await self._write(key, options, write, lambda: [codec.canonical(data)])
 
     @resends_refusals
     async def update(
@@ -209,7 +211,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             asked = asked._replace(start_from=check_start_from(start_from), has_timeout=has_timeout)
             return self._writes.update(key, fn, default, asked)
 
-        return await self._write(check_key(key), options, write)
+        return await self._write(check_key(key), options, write, lambda: "update")
 
     @resends_refusals
     async def delete(self, key: str, **options: Unpack[UpdateOptions]) -> Receipt:
@@ -232,7 +234,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         if state is not None and (is_weak or not state.is_dead):
             return await self.operate(key, state.kind, "reset", [], **options)
         try:
-            return await self._write(key, options, lambda asked: self._writes.put(key, None, asked))
+            return await self._write(
+                key, options, partial(self._writes.put, key, None), lambda: "delete"
+            )
         except WrongType:  # only the key's owners have its CRDT
             entry = await self.get_entry(key, level="local", timeout=options.get("timeout"))
             if entry.type == REGISTER:
@@ -280,11 +284,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         if type(version) is not int or version < 0:
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         options: UpdateOptions = {"consistency": "strong", "timeout": timeout, "session": session}
-
-        def write(asked: UpdateRequest) -> Awaitable[Receipt]:
-            return self._writes.cas(key, data, version, requested(asked, request_id, retry))
-
-        return await self._write(check_key(key), options, write)
+        options |= {"request_id": request_id, "retry": retry}
+        write = partial(self._writes.cas, check_key(key), data, version)
+        return await self._write(key, options, write, lambda: [codec.canonical(data), version])
 
     async def promote(
         self,
@@ -355,9 +357,17 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             level = options.get("consistency") or self._crdt_level
             if started := self._direct.operate(key, kind, op, args, level, options.get("timeout")):
                 return await started
-        return await self._write(
-            key, options, lambda asked: self._writes.operate(key, kind, op, args, asked), crdt=True
-        )
+
+        def intent() -> object:
+            # `delete` resets a CRDT, and its repeat no longer finds one.
+            return (
+                "delete"
+                if op == "reset"
+                else codec.canonical(codec.encode_value([op, packed(args)]))
+            )
+
+        write = partial(self._writes.operate, key, kind, op, args)
+        return await self._write(key, options, write, intent, crdt=True)
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -660,12 +670,24 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             await check_session(self._plane, session, until)
         return {**options, "timeout": self._plane.left(until)}
 
-    async def _write(self, key: str, options: Any, write: Write, *, crdt: bool = False) -> Receipt:
+    async def _write(
+        self,
+        key: str,
+        options: Any,
+        write: Write,
+        intent: Callable[[], object] = tuple,
+        *,
+        crdt: bool = False,
+    ) -> Receipt:
         """Make an update. If the store's deletion comes first, make it in the successor."""
         refuse_if_replaced()
         while True:
             options, core = await self._ready(options), self._core
             asked = wanted(core, self._defaults, key, options, crdt=crdt)
+            if asked.request_id:
+                scope, arguments = thing_of(core.name, key), intent()
+                fingerprint = self._plane.group.once.fingerprint(scope, asked.request_id, arguments)
+                asked = asked._replace(intent=arguments, fingerprint=fingerprint)
             try:
                 return await write(asked)
             except NoQuorum as error:

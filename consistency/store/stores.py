@@ -286,9 +286,8 @@ class HostStores:
         if method == rpc.KEYS:
             _, prefix, after, limit = args
             await parts.listing.ready(str(prefix))
-            return parts.listing.for_peer(
-                str(prefix), str(after), min(int(limit), KEYS_LIMIT_MAX_KEYS)
-            )
+            limit = min(int(limit), KEYS_LIMIT_MAX_KEYS)
+            return parts.listing.for_peer(str(prefix), str(after), limit)
         key = check_key(args[1])
         if method in (rpc.FETCH, rpc.VERSION) and not parts.core.is_home(key):
             raise NotCommitted(f"host {self.plane.host_id!r} does not own key {key!r}")

@@ -44,12 +44,12 @@ class StrongWrites:
         remote = newer = None
         if value is None or core.record(key).value is None:  # it could be a CRDT
             remote = await self._owner_view(key, wanted.until, NO_PAST)
-        if value is None and (newer := adoption.newer_write(core, key, remote)):
+            newer = adoption.newer_write(core, key, remote) if value is None else None
+        if newer is not None and not newer.conflict:
             # After the adoption, the group decides which of several deletes removes the value.
-            if not newer.conflict:
-                with suppress(StorageFull):
-                    await adoption.adopt(core, key, newer, wanted.until)
-                    newer = None
+            with suppress(StorageFull):
+                await adoption.adopt(core, key, newer, wanted.until)
+                newer = None
         write = await plane.strong.put(
             core.name,
             key,
@@ -58,6 +58,7 @@ class StrongWrites:
             version=REPORT_VALUE if value is None else -1,
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
+            intent=wanted.intent,
         )
         return write if newer is None else write._replace(is_change=newer.exists)
 
@@ -148,6 +149,7 @@ class StrongWrites:
             floor=floor,
             timeout_s=plane.left(wanted.until),
             request_id=wanted.request_id,
+            intent=wanted.intent,
         )
         written = StrongRecord(write.stamp, value, write.version)
         plane.shadowed.report_missed(core.name, key, seen_stamp, written)

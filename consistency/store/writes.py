@@ -48,7 +48,9 @@ from quorate.core.errors import (
 )
 from quorate.core.group import read_modify_write
 from quorate.core.group.fenced_commands import refuse_weak_write
+from quorate.core.group.fingerprints import reuse_error
 from quorate.core.group.loop_guard import fail_soon
+from quorate.core.machine.request_ids import is_repeat
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.typed.defaults import own_copy
@@ -467,6 +469,8 @@ class Writes:
         request_id = wanted.request_id
         done = await self._requests.find(self._core, key, wanted) if request_id else None
         again = done is not None
+        if done is not None and not is_repeat(done.fingerprint, wanted.fingerprint):
+            raise reuse_error(self._core.what(key), request_id)
         if done is None:
             if wanted.wait_for > 1:
                 await self._admit_replication(key, wanted)
@@ -476,7 +480,9 @@ class Writes:
                 self._requests.admit(self._core, key, request_id)
             is_change = not is_delete or self._core.view(key).exists
             update = make(deps or None, past.stamp)
-            done = FirstResult(Version(own, update.seq, update.stamp), is_change)
+            done = FirstResult(
+                Version(own, update.seq, update.stamp), is_change, wanted.fingerprint
+            )
             if request_id:
                 self._requests.keep(self._core, key, request_id, done)
         version, replicas = done.version, plane.me

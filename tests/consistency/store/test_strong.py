@@ -54,6 +54,7 @@ async def test_a_write_that_always_loses_ends_by_its_deadline(harness: StoreClus
 
     class Busy(StrongPlane):
         async def propose(self, *args: Any) -> Any:
+            await asyncio.sleep(0.01)  # tidy-ok: virtual time
             return 1, 1, failed("compare_failed", [7, 7])
 
     busy = Busy(harness.hosts[0].runtime.group, lambda floor: floor + 1, lambda *_: None)
@@ -66,7 +67,7 @@ async def test_a_write_that_always_loses_ends_by_its_deadline(harness: StoreClus
     with pytest.raises(NotCommitted, match="other writers won"):
         await busy.update(name, "k", note, timeout_s=0.2)
     assert 0.15 < harness.loop.time() - started < 1.0
-    assert len(seen) > 2, "it tried again, after pauses"
+    assert len(seen) > 2, "it retried"
     assert strong.peek(name, "k") == ABSENT
 
     def fails(value: bytes | None) -> bytes:
