@@ -215,6 +215,7 @@ class Host(Client):
     def open(
         cls, data: str | Path, *, host_id: str | None = None, **settings: Unpack[HostSettings]
     ) -> Self: ...
+    @unfenced
     def start(self) -> None: ...
     def check(self) -> None: ...
     def ready(self, timeout: float = 10.0) -> None: ...
@@ -1143,7 +1144,7 @@ class EventLog:
         correlation_id: str | None = None,
         by: str | None = None,
         event_id: str | None = None,
-        expected_version: int | None = None,
+        expected_version: int | Mapping[str, int] | None = None,
         timeout: float | None = None,
         request_id: str | None = None,
         retry: Retry | int | None = None,

@@ -243,7 +243,7 @@ class StoreRpc:
             if wanted.wait_for > 1 and (refusal := plane.backlog.refusal_of(peer, left_s, now)):
                 continue
             plane.timeouts.on_update(peer)
-            options = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
+            options: list[Any] = [wanted.level, wanted.wait_for, wanted.durable, wanted.replicas]
             if wanted.request_id:
                 options += wanted.request_id, wanted.fingerprint
                 release = partial(plane.group.requests.notify, peer, RELEASE)

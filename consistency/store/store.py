@@ -238,6 +238,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 key, options, partial(self._writes.put, key, None), lambda: "delete"
             )
         except WrongType:  # only the key's owners have its CRDT
+            if options.get("consistency"):
+                raise
             entry = await self.get_entry(key, level="local", timeout=options.get("timeout"))
             if entry.type == REGISTER:
                 raise

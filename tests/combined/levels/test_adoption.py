@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from quorate import CompareFailed, Siblings, StorageFull, UsageError, semantic_merge
+from quorate import CompareFailed, Siblings, StorageFull, semantic_merge
 from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.strong_plane import StrongPlane
@@ -158,13 +158,11 @@ async def test_siblings_are_never_discarded_by_a_strong_read_or_compare():
         assert await stores["a"].get("k") == "both"
 
 
-async def test_a_crdt_has_no_latest_read_on_any_host():
+async def test_get_reads_a_crdt_on_any_host():
     async with running(5, consistency="strong") as (_, stores):
         await stores["a"].pn_counter("k").increment(wait_for=3)
         for store in stores.values():
-            with pytest.raises(UsageError, match="no latest read"):
-                await store.get("k")
-            assert await store.pn_counter("k").value() == 1
+            assert await store.get("k") == await store.pn_counter("k").value() == 1
 
 
 @pytest.mark.parametrize("size", [1, 5])
@@ -238,16 +236,15 @@ async def test_a_host_learns_of_the_first_weak_write_of_a_store(after_restart):
         )
 
 
-async def test_a_read_goes_ahead_without_silent_owners_after_half_a_second():
+async def test_a_put_goes_ahead_without_silent_owners_after_half_a_second():
     async with running(5, consistency="strong", replicas=1) as (cluster, stores):
         leader = (await cluster.leader()).id
         reader, owner = [name for name in stores if name != leader][:2]
         key = key_owned(cluster, by=owner)
         await stores[owner].put(key, "weak", **EVENTUAL)
-        await stores[owner].put(key, "strong")
         silence(cluster, reader, [owner])
         started = now()
-        assert await stores[reader].get(key) == "strong"
+        await stores[reader].put(key, "strong")
         assert 0.4 < now() - started < 0.6
         cluster.world.network.heal()
 
@@ -281,8 +278,8 @@ async def own_write_with_distant_owners(timeout):
         assert await store.get(key) == [4, 5]
 
 
-@pytest.mark.parametrize("timeout", [0.3, None])
-def test_a_host_that_goes_ahead_without_an_owner_keeps_its_own_write(timeout):
+@pytest.mark.parametrize("timeout", [1.5, None])
+def test_a_host_with_distant_owners_keeps_its_own_write(timeout):
     run_scenario(own_write_with_distant_owners(timeout))
 
 

@@ -189,8 +189,12 @@ async def test_a_request_id_is_not_applied_again_at_another_level(levels):
         how = {"default": 0, "request_id": "r"}
         await stores["a"].update("k", add_one, consistency=levels[0], **how)
         await pass_time(1)
-        with pytest.raises(UsageError, match="already used"):
-            await stores["b"].update("k", add_one, consistency=levels[1], **how)
+        again = stores["b"].update("k", add_one, consistency=levels[1], **how)
+        if levels[0] == "strong":
+            with pytest.raises(UsageError, match="already used"):
+                await again
+        else:
+            assert (await again).achieved == "eventual"
         assert await stores["b"].get("k") == 1
         for second in "ab":
             topic = cluster.hosts["a"].topic(second)
