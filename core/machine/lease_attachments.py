@@ -28,12 +28,16 @@ with that ID, which keeps the holder's locks taken.
 """
 
 _LEASE: Final = Struct(">QQQ")
-_ROW: Final = Struct(">QB")
 _PRESENT: Final = b"\x01"
 
 
 def lease_key(lease: int) -> bytes:
     return lease.to_bytes(8, "big")
+
+
+def _prefix(lease: int) -> bytes:
+    """Rows from `REVOKED` upwards are the expiry index, so those of such a lease are under 0."""
+    return lease.to_bytes(8 if lease < REVOKED else 16)
 
 
 class Attachments:
@@ -80,13 +84,13 @@ class Attachments:
         return None if record is None else LEASE_ATTACHMENTS_MAX - record.attached
 
     def attach(self, lease: int, kind: int, key: bytes) -> None:
-        row = _ROW.pack(lease, kind) + key
+        row = _prefix(lease) + kind.to_bytes() + key
         if self._fx.get(ATTACHED, row) is None:
             self._fx.put(ATTACHED, row, _PRESENT)
             self._count(lease, 1)
 
     def detach(self, lease: int, kind: int, key: bytes) -> None:
-        row = _ROW.pack(lease, kind) + key
+        row = _prefix(lease) + kind.to_bytes() + key
         if self._fx.get(ATTACHED, row) is not None:
             self._fx.delete(ATTACHED, row)
             self._count(lease, -1)
@@ -100,14 +104,14 @@ class Attachments:
 
     def take_all(self, lease: int) -> list[tuple[int, bytes]]:
         """Removes the lease and its rows; returns (kind, key) of each, in order."""
-        start = lease_key(lease)
+        start = _prefix(lease)
         rows = self._fx.scan(ATTACHED, start, start + b"\xff")
         for row, _ in rows:
             self._fx.delete(ATTACHED, row)
-        self._fx.delete(LEASES, start)
+        self._fx.delete(LEASES, lease_key(lease))
         self._granted.pop(lease, None)
         self._fx.held_fences.clear()
-        return [(row[8], row[9:]) for row, _ in rows]
+        return [(row[len(start)], row[len(start) + 1 :]) for row, _ in rows]
 
     def _count(self, lease: int, change: int) -> None:
         record = self.lease(lease)

@@ -93,6 +93,19 @@ async def test_the_holders_own_revocation_frees_its_lock_at_once():
         await b.lock("l", timeout=0).acquire()
 
 
+async def test_a_revoked_lock_is_no_key_with_a_deadline(monkeypatch):
+    async with hosts() as cluster:
+        host = cluster.hosts["a"]
+        await host.kv.put("key", 1, ttl=2)
+        monkeypatch.setattr(host.runtime.group, "new_id", lambda: 1)
+        await host.lock("\0key").acquire()
+        await revoke(host, "\0key")
+        await asyncio.sleep(1)
+        assert await host.kv.get("key") == 1
+        await asyncio.sleep(2)
+        assert await host.kv.get("key") is None
+
+
 async def test_the_default_wait_is_a_minute():
     async with hosts() as cluster, cluster.hosts["a"].lock("l"):
         began = now()
