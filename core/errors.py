@@ -209,7 +209,7 @@ class StillHeld(Held):
 
 
 class LockLost(Refused):
-    """The lock or leadership was lost, because its lease expired or was not renewed in time."""
+    """A lock or leadership was lost, so its block was cancelled or its write was refused."""
 
 
 class AgentLost(Refused):

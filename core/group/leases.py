@@ -274,7 +274,7 @@ class Leases(PublicApi):
         return held
 
     async def session(self, *, timeout: float | None = None) -> Lease:
-        """Get the host's session lease, which locks, elections and names use by default.
+        """Get the host's session lease, which locks and elections use by default.
 
         The lease is granted on first use, and again after it is lost.
 

@@ -39,8 +39,8 @@ class Lock(Claim):
 
     Example:
         ```python
-        async with host.lock("rebuild", ttl=10, timeout=30) as lock:
-            await rebuild_index(fencing_token=lock.token)
+        async with host.lock("account"):
+            await host.kv.put("balance", await host.kv.get("balance") + 10)
         ```
     """
 

@@ -39,20 +39,10 @@ class Pricing:
             raise ValueError("discount_percent must be an integer from 0 to 100")
 
 
-class StaleToken(Exception):
-    """A later leader or lock holder has already written."""
-
-
-async def save_fenced(host: quorate.Host, key: str, token: int) -> dict[str, Any]:
-    """Save a result unless a higher token has saved one. The key stands in for a database row."""
+async def save(host: quorate.Host, key: str, token: int) -> dict[str, Any]:
+    """Save a result. The cluster refuses it if the caller's lock or leadership is lost."""
     result = {"token": token, "by": host.id, "at": time.time()}
-
-    def replace(old: dict[str, Any] | None) -> dict[str, Any]:
-        if old is not None and old["token"] > token:
-            raise StaleToken(f"{key} has token {old['token']}, which is newer than {token}")
-        return result
-
-    await host.kv.update(key, replace)
+    await host.kv.put(key, result)
     return result
 
 
@@ -63,9 +53,9 @@ async def refresh_reports(host: quorate.Host) -> None:
             async with host.election("reports").campaign() as leadership:
                 log.info("%s refreshes the reports in term %d", host.id, leadership.term)
                 while True:  # cancelled when the leadership is lost
-                    await save_fenced(host, "results/report", leadership.term)
+                    await save(host, "results/report", leadership.term)
                     await asyncio.sleep(1)
-        except (quorate.LockLost, quorate.LeaseExpired, quorate.Unavailable, StaleToken) as error:
+        except (quorate.LockLost, quorate.LeaseExpired, quorate.Unavailable) as error:
             log.warning("%s campaigns again: %s", host.id, error)
             await asyncio.sleep(1)
 
@@ -74,7 +64,7 @@ async def refresh_reports(host: quorate.Host) -> None:
 async def report_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
     try:
         return await handler(request)
-    except (quorate.QuorateError, StaleToken) as error:
+    except quorate.QuorateError as error:
         raise web.HTTPServiceUnavailable(text=str(error)) from error
 
 
@@ -99,10 +89,9 @@ async def create_app(host: quorate.Host) -> web.Application:
         seconds = request.query.get("seconds", "0")
         if not seconds.isdecimal():
             raise web.HTTPBadRequest(text="seconds must be a whole number")
-        # The default wait of 5 s would end before the 10 s lease of a crashed holder does.
-        async with host.lock("export", timeout=30) as lock:
+        async with host.lock("export") as lock:
             await asyncio.sleep(int(seconds))  # stands in for the work
-            return web.json_response(await save_fenced(host, "results/export", lock.token))
+            return web.json_response(await save(host, "results/export", lock.token))
 
     app = web.Application(middlewares=[report_errors])
     app.router.add_get("/pricing", get_pricing)
