@@ -7,7 +7,6 @@ table that is not saved, whose test turns digests off.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 from typing import Any
 
 from quorate.chaos.mutants.mutant import (
@@ -24,7 +23,6 @@ from quorate.core.machine.records import Registration
 from quorate.core.machine.results import Result
 from quorate.core.machine.sessions import Session, Sessions
 from quorate.core.machine.txn import Transactions
-from quorate.core.machine.write_batch import WriteBatch
 
 TOKEN = 7
 LATE_TRANSACTIONS = 4
@@ -71,8 +69,8 @@ def always_holds(*comparison: object, hashes: bool = False) -> bool:
 class HalfTransactions(Transactions):
     """Defers all writes of a transaction except the first until a few transactions later."""
 
-    def __init__(self, fx: WriteBatch, kv: KvSpace, version: Callable[[], int]) -> None:
-        super().__init__(fx, kv, version)
+    def __init__(self, *parts: Any) -> None:
+        super().__init__(*parts)
         none_yet: list[list[list[Any]]] = [[] for _ in range(LATE_TRANSACTIONS)]
         self._late = deque(none_yet)
 

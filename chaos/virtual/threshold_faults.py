@@ -30,10 +30,10 @@ def holdings(host: Host) -> list[tuple[str, str, Lease | None]]:
     """List the kind, name and lease of each lock, election and name that a host holds."""
     registry = host.runtime.registry
     claims = chain(*host.runtime.claims.by_lease.values())
+    keepers = (registry._shared_keeper, *registry._keepers.values())
     return [
         *((claim.kind, claim.name, claim._lease) for claim in claims if claim._token),
-        *(("name", *binding) for binding in registry._leased_names.items()),
-        *(("name", name, keeper._lease) for name, keeper in registry._keepers.items()),
+        *(("name", name, keeper._lease) for keeper in keepers for name in keeper.names),
     ]
 
 

@@ -1,9 +1,11 @@
 """Strong tombstones are collected, and nothing that they hid comes back."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
+import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.replica.progress import Report
 from quorate.consistency.store import tombstones
@@ -158,7 +160,8 @@ async def test_a_write_from_an_eventual_value_does_not_undo_a_concurrent_strong_
             if call == "promote":
                 await a.promote(key)
             else:
-                await a.update(key, lambda old: old, consistency="strong", start_from="newest")
+                with suppress(quorate.UsageError):  # after the delete, the function returns None
+                    await a.update(key, lambda old: old, consistency="strong", start_from="newest")
 
         for number, key in enumerate(KEYS):
             await a.put(key, "old", wait_for=3)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from contextlib import nullcontext
 
 import pytest
 
@@ -68,19 +69,17 @@ async def test_a_paused_host_continues_after_heal_and_can_be_left_paused(quorate
 
 @virtual
 @pytest.mark.parametrize("pause_s", [0.5, 3])
-async def test_a_block_that_ends_at_once_after_a_pause_is_warned_of_its_loss(
-    quorate_cluster, pause_s, usage_log
-):
+async def test_a_block_that_ends_at_once_after_a_pause_reports_its_loss(quorate_cluster, pause_s):
     async def export():
-        async with quorate_cluster.hosts["b"].lock("export", ttl=2):
-            await quorate_cluster.pause("b")
-            await asyncio.sleep(0)
+        with pytest.raises(quorate.LockLost) if pause_s > 2 else nullcontext():
+            async with quorate_cluster.hosts["b"].lock("export", ttl=2):
+                await quorate_cluster.pause("b")
+                await asyncio.sleep(0)
 
     holder = quorate_cluster.spawn("b", export())
     await asyncio.sleep(pause_s)
     await quorate_cluster.heal()
     await holder
-    assert ("was lost before its block ended" in "".join(usage_log())) == (pause_s > 2)
 
 
 @virtual

@@ -115,19 +115,23 @@ def test_a_holder_loses_its_lock_despite_other_repairs(holder, ttl, seed):
         assert "a lost lock" not in run.never_reached
 
 
-def test_a_lock_that_is_held_briefly_is_lost_too(usage_log):
+def test_a_lock_that_is_held_briefly_is_lost_too():
+    errors = set()
+
     async def hold(host):
         while True:
-            with suppress(quorate.Unavailable):
+            try:
                 async with host.lock("export", ttl=3):
                     await asyncio.sleep(0.1)
+            except (quorate.Unavailable, quorate.LockLost) as error:
+                errors.add(type(error))
             await asyncio.sleep(0.3)
 
     for seed in range(4):  # not every seed pauses a holder inside its block
         with simulated("leases", seed=seed) as run:
             run.on_start(hold)
             run.run(asyncio.sleep(15))  # the block ends in the first moment after a pause
-    assert "lock 'export' was lost" in usage_log()[0]
+    assert quorate.LockLost in errors
 
 
 def test_unloads_alone_discard_attributes_and_replay_runs():
