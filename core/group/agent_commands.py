@@ -28,6 +28,9 @@ _WHY_FENCED: Final = {
 }
 WRITE_OVERHEAD_BYTES: Final = 24
 
+Once = tuple[str, str, object]
+"""The scope, request ID and intent of `IdempotentProposer.propose`."""
+
 
 class CommitResult(NamedTuple):
     """The log position of a commit, and the result of each of its writes."""
@@ -64,11 +67,11 @@ class Bindings:
         orphan: str = "stop",
         policy: Policy = "fail",
         timeout: float | None = None,
-        once: tuple[str, str] | None = None,
+        once: Once | None = None,
     ) -> tuple[AgentRecord, str]:
         """Start an agent, and return its record and "started", "existing" or "replaced".
 
-        `once` is a (scope, request ID) pair that makes the call idempotent. Raises `NameTaken` with
+        `once` makes the call idempotent. Raises `NameTaken` with
         the record as `holder`, `LeaseExpired` for the host's lease, or `OwnerDead`.
         """
         command = commands.agent_start(
@@ -129,7 +132,7 @@ class Bindings:
         life: int = 0,
         reason: str = "",
         timeout: float | None = None,
-        once: tuple[str, str] | None = None,
+        once: Once | None = None,
     ) -> int:
         """Stop an agent and its dependants, and return how many stopped (0 if it did not exist).
 
@@ -148,7 +151,7 @@ class Bindings:
         meta: bytes | None = None,
         status: str | None = None,
         timeout: float | None = None,
-        once: tuple[str, str] | None = None,
+        once: Once | None = None,
     ) -> AgentRecord:
         """Change the metadata, or set the status to placed or failed. None keeps the current value.
 
@@ -237,7 +240,7 @@ class Bindings:
         size_bytes: int,
         timeout: float | None,
         what: str,
-        once: tuple[str, str] | None = None,
+        once: Once | None = None,
     ) -> list[Any]:
         _, _, answer = await self._applied(command, size_bytes, timeout, once)
         if results.failure_code(answer) == "not_found":
@@ -249,7 +252,7 @@ class Bindings:
         command: tuple[Any, ...],
         size_bytes: int,
         timeout: float | None,
-        once: tuple[str, str] | None = None,
+        once: Once | None = None,
     ) -> Applied:
         """Propose the command, and return its result once this host has applied it too.
 
@@ -257,8 +260,10 @@ class Bindings:
         """
         group = self._group
         until = group.clock.monotonic() + group.seconds(timeout)
-        scope, request_id = once or ("", None)
-        applied = await group.once.propose(scope, command, size_bytes, timeout, request_id)
+        scope, request_id, intent = once or ("", None, None)
+        applied = await group.once.propose(
+            scope, command, size_bytes, timeout, request_id, intent=intent
+        )
         if applied[0] > group.machine.applied_index:
             try:
                 await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))

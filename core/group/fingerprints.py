@@ -9,7 +9,8 @@ compares fingerprints.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from hashlib import blake2b
 from typing import Any, Final
@@ -26,7 +27,7 @@ FINGERPRINT: Final = "r"
 CALLER: Final = "w"
 """The key of `caller()` in the options of a message, and in the context of a client's call."""
 UNKNOWN_CALLER: Final = b"?"
-"""A client of the previous release. It may be retrying, so its requests get no fingerprint."""
+"""Its requests get no fingerprint. A process of the previous release may be retrying anything."""
 
 _attempts_begun = WeakKeyDictionary[asyncio.AbstractEventLoop, int]()
 
@@ -66,6 +67,17 @@ def caller() -> bytes:
     """Identify the attempt that the running code belongs to. Returns b"" outside of one."""
     attempt = current_attempt.get()
     return b"" if attempt is None else attempt.identify()
+
+
+@contextmanager
+def called_by(other: bytes) -> Generator[None]:
+    """Attribute a block to another caller. For `UNKNOWN_CALLER`, no arguments are compared."""
+    token = current_attempt.set(Attempt(caller=other))
+    try:
+        yield
+    finally:
+        with suppress(ValueError):  # the coroutine is being closed from another context
+            current_attempt.reset(token)
 
 
 def act_for(context: Any) -> None:

@@ -15,6 +15,7 @@ from typing import Any, cast
 from quorate.core import tracing
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, QuorateError, Unavailable
+from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
@@ -201,6 +202,7 @@ class RemoteCalls:
         exchange.request_id = options.get("request_id", "")
         starting = cast("StartOptions | None", known.starts)
         words = starting and starting.at_once()
+        exchange.caller = travel.pop(fingerprints.CALLER, fingerprints.UNKNOWN_CALLER)
         if starting is None or words is not None:
             self._link.send(exchange, ((*message, words),))
         else:

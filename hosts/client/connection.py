@@ -201,7 +201,9 @@ class ClusterLink:
             body = pack(args, exchange.what)
             carried = tracing.capture() if exchange.name.startswith(TRACED) else None
             if exchange.changes and not exchange.name.startswith(FINGERPRINTED):
-                carried = {**(carried or {}), fingerprints.CALLER: fingerprints.caller()}
+                caller = fingerprints.caller() if exchange.caller is None else exchange.caller
+                if caller != fingerprints.UNKNOWN_CALLER:
+                    carried = {**(carried or {}), fingerprints.CALLER: caller}
             if carried:
                 exchange.carried = codec.dumps(carried)
         except QuorateError as error:

@@ -61,6 +61,8 @@ class PendingCall:
         self._timer = link.loop.call_at(self.until, self._on_deadline)
         self.size_bytes = 0
         self.carried = self.fence = b""
+        self.caller: bytes | None = None
+        """`fingerprints.caller()`, if the call was not made by the task that sends it."""
         self.sent = self.lost = self._cancelled = self._needs_outcome = False
         self.request_id = ""
         """The request ID to include in `OutcomeUnknown`."""

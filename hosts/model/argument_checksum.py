@@ -14,12 +14,11 @@ CHARS_MAX: Final = 256
 _PRINTABLE: Final = frozenset((float, bool, UUID, datetime, date, Decimal))
 
 
-def checksum(args: tuple[Any, ...], *, sorts_keys: bool = False) -> int:
+def checksum(args: tuple[Any, ...]) -> int:
     """Return a positive number that equal arguments have in every process.
 
     It covers the first plain values, also inside lists, dicts, dataclasses and models. Its cost
-    does not depend on the size of the arguments, and it runs no user code. `sorts_keys` ignores
-    the order of dicts, at the cost of sorting them. Journals store the checksum without it.
+    does not depend on the size of the arguments, and it runs no user code.
     """
     values = list(args)
     parts: list[object] = []
@@ -33,8 +32,6 @@ def checksum(args: tuple[Any, ...], *, sorts_keys: bool = False) -> int:
             parts.append(str(value))
         else:
             members = _members(value, kind)
-            if sorts_keys and kind is dict:
-                members = map(value.get, sorted(value, key=repr))
             values += islice(members, max(0, VALUES_MAX - len(values)))
     return crc32(repr(parts).encode()) or 1
 

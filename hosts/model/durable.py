@@ -14,6 +14,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar, cast, overload
 
 from quorate.core.errors import RunStarted, UsageError
+from quorate.core.group.fingerprints import CALLER, UNKNOWN_CALLER
 from quorate.core.retry import ErrorClasses, check_classes
 from quorate.core.typed import Reader
 from quorate.hosts.model.names import check_durable
@@ -95,7 +96,15 @@ class RunStarter(Protocol):
     """The host service that starts the runs of durable methods."""
 
     async def begin(
-        self, name: str, method: str, args: tuple[Any, ...], kwargs: dict[str, Any], id_: str, /
+        self,
+        name: str,
+        method: str,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        id_: str,
+        /,
+        *,
+        caller: bytes,
     ) -> str:
         """Start a run and return its ID. Repeating an ID refers to the same run."""
         ...
@@ -198,7 +207,8 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
         if PROBE in options:
             raise RunStarted("the calling run starts this run as its child", run=PROBE + asked)
         name = services.common_name(agent.name, method.__name__)
-        id_ = await services.runs.begin(agent.name, name, args, kwargs, asked)
+        caller = options.get(CALLER, UNKNOWN_CALLER)
+        id_ = await services.runs.begin(agent.name, name, args, kwargs, asked, caller=caller)
         if message.kind == "ask":
             raise RunStarted(
                 f"the call started run {id_!r}, which continues; get its result with "

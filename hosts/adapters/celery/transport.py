@@ -242,6 +242,7 @@ class Channel(virtual.Channel):
         delay_s = _delay_s(headers["eta"]) if headers.get("eta") else 0
 
         async def publish() -> None:
+            broker_api.ignore_arguments()  # the delay of a message that is sent again is shorter
             queues = await self._route(exchange, routing_key) if exchange else {routing_key}
             refusals: list[quorate.QuorateError] = []
             for queue in map(link.queue, queues):

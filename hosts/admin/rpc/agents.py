@@ -11,6 +11,7 @@ from typing import Any, Final, TypedDict
 
 from quorate.core import tracing
 from quorate.core.errors import MailboxFull, UnknownClass, Unsupported, UsageError
+from quorate.core.group import fingerprints
 from quorate.core.machine.commands import Policy
 from quorate.core.pagination import ALL_ROWS, PageBudget
 from quorate.core.retry import Retry
@@ -90,6 +91,8 @@ def opened(
         raise kind(f"a message cannot have these options: {given!r:.200}") from error
     for key in options.keys() & ("timeout", "kept_s", "method_s"):
         options[key] = min(options[key], SECONDS_MAX)
+    if "request_id" in options:
+        options[fingerprints.CALLER] = fingerprints.caller()
     known = options[KNOWN] = ProxyTypeInfo(PASS_THROUGH, None, options.pop("method_s", None))
     if words is not None:
         agents, now = call.host.agents, call.host.runtime.group.clock.monotonic

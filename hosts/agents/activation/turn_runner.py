@@ -14,6 +14,8 @@ from typing import Any
 
 from quorate.core.background_calls import call_context
 from quorate.core.errors import OutcomeUnknown
+from quorate.core.group import fingerprints
+from quorate.core.machine.request_ids import is_repeat
 from quorate.core.tasks import start_task
 from quorate.core.tracing import CARRIED, in_use
 from quorate.core.usage_warnings import warn_once
@@ -22,8 +24,7 @@ from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, A
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
-from quorate.hosts.agents.state.deduplication import Answer
-from quorate.hosts.model.argument_checksum import checksum
+from quorate.hosts.agents.state.deduplication import Answer, call_fingerprint
 from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status
@@ -272,7 +273,7 @@ async def run_method(
         await (pending.ended.wait() if turn.shared else pending.flush())
         await activation.wait_for_ownership(turn)
     request_id = None
-    arguments = 0
+    fingerprint = b""
     if message.options is not None:
         activation.host.handled_tells.check(message)
         if MIN_VERSION in message.options and method and not method.durable:  # it was not parked
@@ -283,7 +284,7 @@ async def run_method(
             until = activation.host.now() + COMMIT_TIMEOUT_S
             first = await activation.state.once().find(request_id, message.method, names, until)
             if method and not method.durable and "kept_s" not in message.options:
-                arguments = _check_request(activation, message, first)
+                fingerprint = _check_request(activation, message, method, first)
             if first is not None:
                 return first.value
 
@@ -309,7 +310,7 @@ async def run_method(
     if message.options and REPLAYED in message.options and turn.buffer and turn.buffer.has_writes:
         warn_of_replay(f"a call of {message.method!r}, which writes state")
     if request_id is not None:
-        activation.state.once().keep(request_id, value, turn, arguments)
+        activation.state.once().keep(request_id, value, turn, fingerprint)
     if turn.buffer is not None or turn.marks:
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
         is_busy = has_waited or activation.mailbox.queue
@@ -321,21 +322,19 @@ async def run_method(
     return value
 
 
-def _check_request(activation: Activation, message: Message, first: Answer | None) -> int:
-    """Warn if the caller's own request ID is misused, and return the checksum of the arguments."""
+def _check_request(
+    activation: Activation, message: Message, method: Method, first: Answer | None
+) -> bytes:
+    """Return the fingerprint of a call under the caller's own request ID. Raises `UsageError`."""
     assert message.options is not None
-    arguments = checksum((*message.args, message.kwargs), sorts_keys=True)
+    fingerprint = call_fingerprint(activation.host.context.group, activation.name, message, method)
     if first is None:
         if work := message.options.get(OLD_RETRY):
             warn_of_old_retry(work, message.method)
-    elif first.arguments not in (0, arguments):
-        warn_once(
-            ("reused request ID", activation.cls.kind, message.method),
-            f"agent {activation.name!r}, {message.method}: request ID "
-            f"{message.options['request_id']!r} was already used with other arguments, so this "
-            "call did not run and got the first result: give each request its own request_id",
-        )
-    return arguments
+    elif not is_repeat(first.fingerprint, fingerprint):
+        what = f"agent {activation.name!r}, {message.method}"
+        raise fingerprints.reuse_error(what, message.options["request_id"])
+    return fingerprint
 
 
 def _call(activation: Activation, turn: Turn, method: Method) -> Any:

@@ -22,6 +22,7 @@ from typing import (
     overload,
 )
 
+from quorate.core import codec
 from quorate.core.background_calls import resends_refusals, wait_for_earlier_turns
 from quorate.core.errors import (
     AgentNotFound,
@@ -368,6 +369,7 @@ class Agents(PublicApi):
         spec = Spec(version, args, demand, partition or "", place_until)
         data, meta_data = spec.encoded(), encode_meta(meta)
         owners = await self._ownership.owners_of(owner, until)
+        intent = request_id and [kind, codec.canonical(codec.encode_value([args, meta]))]
         once = self._group.once
         request = once.name(request_id, retry)
 
@@ -398,7 +400,7 @@ class Agents(PublicApi):
                         orphan=on_orphan,
                         policy=on_conflict,
                         timeout=left_s,
-                        once=None if request is None else (thing, request),
+                        once=None if request is None else (thing, request, intent),
                     )
                     break
                 except LeaseExpired:  # the chosen host has just lost its lease
@@ -557,7 +559,7 @@ class Agents(PublicApi):
             await self._remote.catch_up(until)
             record = self._directory.lookup(name)
         left_s = max(0.0, until - self._now())
-        once = None if request is None else (f"agent\0{name}\0stop", request)
+        once = None if request is None else (f"agent\0{name}\0stop", request, None)
         died = await self._bindings.stop(
             name, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
         )
@@ -1194,7 +1196,7 @@ class Agents(PublicApi):
         """
         self._group.own_loop.check()
         data, request = encode_meta(meta), self._group.once.name(request_id, retry)
-        once = None if request is None else (f"agent\0{name}\0meta", request)
+        once = None if request is None else (f"agent\0{name}\0meta", request, codec.canonical(data))
         await self._group.once.again(
             lambda left_s: self._bindings.update(name, meta=data, timeout=left_s, once=once),
             timeout=timeout,

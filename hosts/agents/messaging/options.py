@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
+from quorate.core.group import fingerprints
 from quorate.core.retry import retry_of
 from quorate.hosts.model.message import MIN_VERSION
 from quorate.hosts.model.old_retries import OLD_RETRY, old_retry
@@ -85,6 +86,8 @@ def with_options(present: Mapping[str, Any] | None, given: Mapping[str, Any]) ->
     for name, value in given.items():
         if value is not None:
             merged[name] = CHECKS[name](value)
-    if given.get("request_id") and (work := old_retry.get()):
-        merged[OLD_RETRY] = work
+    if given.get("request_id"):
+        merged[fingerprints.CALLER] = fingerprints.caller()
+        if work := old_retry.get():
+            merged[OLD_RETRY] = work
     return merged

@@ -24,11 +24,14 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.group.fingerprints import reuse_error
 from quorate.core.group.rpc import Reply
+from quorate.core.machine.request_ids import is_repeat
 from quorate.core.overload_errors import is_plain_timeout
 from quorate.core.retry import OutcomeTracker
 from quorate.core.tasks import resolve
 from quorate.hosts.agents.messaging.outgoing_message import Caller, OutgoingMessage
+from quorate.hosts.agents.state.deduplication import call_fingerprint
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import Message, Origin
@@ -250,6 +253,7 @@ class StreamWriter:
         self.message = message
         self.limit_s = limit_s
         self.kept = kept
+        self.fingerprint = b""
         self._reader: Origin | None = None
         self._reader_id = 0
         self._rows: deque[bytes] = deque()
@@ -449,6 +453,10 @@ class Streams:
         key = reader.host, message.id
         mine = self.kept.setdefault((activation.name, activation.life), {}) if request_id else {}
         owner, writer = mine.get(request_id, (None, None))
+        fingerprint = call_fingerprint(self._context.group, activation.name, message, method)
+        if writer and not after and not is_repeat(writer.fingerprint, fingerprint):
+            message.fail(reuse_error(f"agent {activation.name!r}, {method.name}", request_id))
+            return False
         if writer and owner is activation and not after and not activation.turn_of(writer.message):
             # In the place of a queued ask, this one would overtake its sender's earlier calls.
             activation.cancel(writer.message, TAKEN_OVER)  # no effect if it has ended
@@ -470,6 +478,7 @@ class Streams:
         pieces = StreamWriter(
             self._context, self._envelopes, message, limit_s=limit_s, kept=bool(request_id)
         )
+        pieces.fingerprint = fingerprint
         pieces.attach(reader, message.id, 0)
         message.origin = pieces
         self._readers[key] = activation, pieces

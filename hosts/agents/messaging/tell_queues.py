@@ -25,6 +25,7 @@ from quorate.core.errors import (
     StorageFull,
     UnknownClass,
 )
+from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands
 from quorate.core.retry import Retry, backoff_s
@@ -38,7 +39,7 @@ from quorate.hosts.model.message import FOLLOWS, MESSAGE_BYTES
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.ask_retry import AskHandle
 
-SENT: Final = ("consistency", "priority", "timeout", "min_version")
+SENT: Final = ("consistency", "priority", "timeout", "min_version", CALLER)
 """The options that are sent with each attempt."""
 UNDELIVERED_FIRST_S: Final = 0.05
 UNDELIVERED_MAX_S: Final = 5.0

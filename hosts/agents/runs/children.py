@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core import codec, tracing
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
+from quorate.core.group.fingerprints import UNKNOWN_CALLER
 from quorate.core.machine import commands, results
 from quorate.core.tasks import retrieve_error, shield, start_task
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
@@ -24,7 +25,7 @@ from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.old_runs import parent_matches
 from quorate.hosts.agents.runs.retention import is_being_deleted
 from quorate.hosts.agents.runs.retry_plan import retry_writes, steps_of
-from quorate.hosts.agents.runs.reused_ids import has_other_arguments
+from quorate.hosts.agents.runs.reused_ids import refuse_reuse
 from quorate.hosts.agents.runs.rows import (
     FOREVER_MS,
     LINK,
@@ -289,31 +290,31 @@ class Children:
                 *(link.child, link.delay_s, CALL_S, call.key, call.key_limit_runs),
                 parent=([parent, self.activation.name], same, put),
                 min_version=call.min_version,
+                caller=b"" if call.asked_id else UNKNOWN_CALLER,  # its link recognises a repeat
             )
         elif child.status in ("failed", "cancelled") and _is_retried(link):
             put = child_links.link_write(parent, name, link._replace(cancelled_ms=0))
             await self._retry(record, link, call.body, same, put)
         else:
             if not is_linked:
-                await self._warn_of_reuse(record, child, call)
+                await self._check_reuse(record, child, call)
             await self._propose(commands.txn(same, [put]), 2000)
         return False
 
-    async def _warn_of_reuse(self, record: KvRecord, child: RunRow, call: Child) -> None:
-        """Report that a new call gets the result of a run that was meant for other work."""
+    async def _check_reuse(self, record: KvRecord, child: RunRow, call: Child) -> None:
+        """Refuse a new call with another run's ID, or warn if only their parents differ."""
+        fingerprint = self._runs.fingerprint(record.key, call.body, b"")
+        refuse_reuse(self._machine, record.key, child, call.body, fingerprint)
         journal, parent = self.journal, find_run(self._group, self.journal.id)[0]
+        if not child.parent or call.independent:
+            return
         is_current = child_links.is_current_child(self._machine, parent, record)
-        if has_other_arguments(self._machine, child, call.body):
-            why = "with other arguments"
-        elif child.parent and not (
-            call.independent or (is_current and child.parent[0] == journal.id)
-        ):
-            why = f"by the earlier parent {child.parent[0]!r}"
-        else:
+        if is_current and child.parent[0] == journal.id:
             return
         warning = (
-            f"the run ID {record.key!r} was already used {why}, so the call got that run's result "
-            "instead of starting a new one: make each request_id unique"
+            f"the run ID {record.key!r} was already used by the earlier parent "
+            f"{child.parent[0]!r}, so the call got that run's result instead of starting a new "
+            "one: make each request_id unique"
         )
         if WARNING not in journal.steps:
             await journal.keep_step(WARNING, journal.plain_row(codec.encode_value(warning)))

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core import codec
 from quorate.core.clock import NO_TIMER, Timer
 from quorate.core.errors import Cancelled, NotCommitted, QuorateError, Refused, UsageError
+from quorate.core.group import fingerprints
 from quorate.core.group.cluster_time import REPORT_DELAY_MS
 from quorate.core.machine import commands, results
 from quorate.core.machine.watches import changed_keys
@@ -30,7 +31,7 @@ from quorate.hosts.agents.runs.execution import RunExecution
 from quorate.hosts.agents.runs.journal import Journal
 from quorate.hosts.agents.runs.replay.version_markers import first_row
 from quorate.hosts.agents.runs.retention import closing
-from quorate.hosts.agents.runs.reused_ids import warn_of_other_arguments
+from quorate.hosts.agents.runs.reused_ids import refuse_reuse
 from quorate.hosts.agents.runs.rows import (
     BEGUN,
     MAIL,
@@ -150,13 +151,14 @@ class LocalRuns(Deliveries):
         key_limit_runs: int = 0,
         parent: tuple[list[str], list[commands.Command], commands.Command] | None = None,
         min_version: int | None = None,
+        caller: bytes = fingerprints.UNKNOWN_CALLER,
     ) -> str:
         """Start a run of an agent's method, wherever the agent is, and return the run's ID.
 
         Repeating an ID refers to the same run. Raises `UsageError`, `Unavailable`, or `Refused` if
         the ID belongs to a different run. For a child, `parent` is `RunRow.parent`, the comparisons
         that guard its start, and the write of its link. By default, `min_version` is that of the
-        message whose turn starts the run.
+        message whose turn starts the run. `caller` is given with an ID that the program chose.
         """
         group = self._group
         if min_version is None:
@@ -169,7 +171,10 @@ class LocalRuns(Deliveries):
             body = await group.large.upload(body, timeout)
             timeout = timeout and max(0.0, began + timeout - group.clock.monotonic())
         now_ms = self.now_ms()
-        run = RunRow(name, method, body, now_ms, now_ms, carried=capture(), min_version=min_version)
+        carried = capture()
+        if fingerprint := self.fingerprint(id_, arguments, caller):
+            carried = {**(carried or {}), fingerprints.FINGERPRINT: fingerprint}
+        run = RunRow(name, method, body, now_ms, now_ms, carried=carried, min_version=min_version)
         new = [commands.compare(id_, "exists", "=", False, ns=RUNS)]
         at_ms, writes = self.due_ms(delay_s), list[commands.Command]()
         if parent is not None:
@@ -200,10 +205,16 @@ class LocalRuns(Deliveries):
         if not is_new and found[0] is None and parent is None:
             raise NotCommitted(f"an expired run with the ID {id_!r} is still being removed: retry")
         if not is_new and found[0] is not None:
-            self.check_same(id_, read_run(found[0][0]), name, method)
+            self.check_same(id_, first := read_run(found[0][0]), name, method)
             if parent is None:
-                await warn_of_other_arguments(self._context, id_, arguments, timeout)
+                refuse_reuse(group.machine, id_, first, arguments, fingerprint)
         return id_
+
+    def fingerprint(self, id_: str, body: bytes, caller: bytes) -> bytes:
+        """Return the fingerprint of a start with these encoded arguments."""
+        if caller == fingerprints.UNKNOWN_CALLER:
+            return b""
+        return self._group.once.fingerprint(RUNS, id_, codec.canonical(body), caller)
 
     def _announce_code(self, id_: str, run: RunRow) -> list[commands.Command]:
         """Return the write of `~begun`, if the agent has a host that can begin the run at once."""

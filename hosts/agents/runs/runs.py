@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 from quorate.core import codec
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import RunStarted, UsageError
+from quorate.core.group import fingerprints
 from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
@@ -169,8 +170,8 @@ class Runs(PublicApi):
                 others wait, and begin in the order of their starts.
             key_limit: That number. Defaults to the method's `@quorate.durable(key_limit=...)`.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
-            request_id: The ID of the run. Random by default. Repeating it returns the first run,
-                with a warning if the arguments differ.
+            request_id: The ID of the run. Random by default. Repeating the start returns the first
+                run.
             retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
                 one request ID.
 
@@ -178,8 +179,9 @@ class Runs(PublicApi):
             A handle for the run.
 
         Raises:
-            UsageError: `call` is not a call of a durable method, or an argument is invalid.
-            Refused: The ID belongs to a different run.
+            UsageError: `call` is not a call of a durable method, an argument is invalid, or the
+                run with this ID has other arguments.
+            Refused: The ID belongs to a run of another agent or method.
             Unavailable: The cluster did not answer in time.
         """
         taken, group = _taken(call, "runs.start()", misplaced), self._group
@@ -204,6 +206,7 @@ class Runs(PublicApi):
                 key,
                 limit,
                 min_version=taken.options.get(MIN_VERSION, 0),
+                caller=fingerprints.caller() if named else fingerprints.UNKNOWN_CALLER,
             )
 
         start = partial(group.once.again, attempt, timeout=timeout, request_id=id_, retry=retry)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import inspect
 from collections.abc import Collection
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
@@ -19,17 +20,20 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 from quorate.consistency.store.rpc import RELEASE
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NoQuorum, Overloaded, UsageError
+from quorate.core.group import fingerprints
 from quorate.core.group.request_id_release import Forget
 from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
+from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.old_retries import REQUEST_ID_KEPT_MS
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
+    from quorate.hosts.model.classes import Method
     from quorate.hosts.model.message import Message
     from quorate.hosts.model.turn import Turn
 
@@ -49,8 +53,23 @@ class Answer(NamedTuple):
     """The result of the first request with this ID."""
 
     value: Any
-    arguments: int = 0
-    """The checksum of its arguments, or 0 if that was not stored."""
+    fingerprint: bytes = b""
+
+
+def call_fingerprint(group: Group, agent: str, message: Message, method: Method) -> bytes:
+    """Return the fingerprint of a call, whether its arguments are passed by position or by name."""
+    options = message.options or {}
+    caller = options.get(fingerprints.CALLER, fingerprints.UNKNOWN_CALLER)
+    if caller == fingerprints.UNKNOWN_CALLER:
+        return b""
+    try:
+        body = message.body or encode_call(message.args, message.kwargs, method.name)
+        args, kwargs = decode_call(body)
+        named = inspect.signature(method.function).bind(None, *args, **kwargs).arguments
+        intent = codec.canonical(codec.encode_value(named))
+    except (TypeError, UsageError):  # the call itself reports invalid arguments
+        return b""
+    return group.once.fingerprint(agent, options["request_id"], intent, caller)
 
 
 def release_name(request_id: str) -> str:
@@ -151,7 +170,7 @@ class StoredResults:
                     f"agent {agent!r}: request ID {id_!r:.60} was already used for {first!r}, not "
                     f"{method!r}: give each request its own ID"
                 )
-            return Answer(codec.decode_marked(answer), *more[:1])
+            return Answer(codec.decode_marked(answer), *more[1:2])
         kept, sizes, now_ms = self._kept, self._sizes, group.time.now_ms()
         while kept and (kept[0][0] < now_ms or kept[0][1] not in sizes):
             sizes.discard(heapq.heappop(kept)[1])
@@ -163,8 +182,8 @@ class StoredResults:
             )
         return None
 
-    def keep(self, id_: str, value: object, turn: Turn, arguments: int = 0) -> None:
-        """Add the result and the arguments' checksum to the turn's commit. Raises `UsageError`."""
+    def keep(self, id_: str, value: object, turn: Turn, fingerprint: bytes = b"") -> None:
+        """Add the result and the call's fingerprint to the turn's commit. Raises `UsageError`."""
         method, options = turn.message.method, turn.message.options or {}
         kept_s = min(KEPT_S, float(options.get("kept_s", KEPT_S)))
         what = f"agent {self._progress.keys.agent!r}, {method}"
@@ -172,7 +191,7 @@ class StoredResults:
         group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
         end_ms = group.time.now_ms() + int(kept_s * 1000)
         buffer = cast(_StateHolder, turn.activation).state.begin(turn)
-        more = [arguments] if arguments else []
+        more = [0, fingerprint] if fingerprint else []  # 0.4.0 reads a checksum, or 0, first
         buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer, *more]))
         buffer.result_bytes = len(answer)
         heapq.heappush(self._kept, (end_ms, key))
@@ -199,7 +218,7 @@ def encoded(value: object, what: str) -> bytes:
 
 
 def _row(data: bytes) -> list[Any] | None:
-    """Decode a row into [expiry time, method, result], which a checksum may follow."""
+    """Decode a row into [expiry time, method, result], which 0 and a fingerprint may follow."""
     row = read_stamped(data)[1]
     return None if row is None else codec.loads(row)
 
