@@ -428,8 +428,8 @@ def _existing(jobs: Iterable[handles.Job[Any]], values: Iterable[Value]) -> list
 async def put(call: Call, request: PutJob) -> PutResult:
     """Enqueue a job.
 
-    The `Idempotency-Key` becomes the job ID. If that job exists, and has another value or is no
-    longer waiting, the response has it as `existing`.
+    The `Idempotency-Key` becomes the job ID. If that job exists and is no longer waiting, the
+    response has it as `existing`.
     """
     job = await call.host.queue(request.name).put(request.value, **_put_options(call, request))
     return PutResult(job.id, *_existing([job], [request.value]))

@@ -289,7 +289,7 @@ async def start(call: Call, request: StartRun) -> Id:
 
     The method must be durable. If the agent does not exist, the run has a `warning`, and fails
     unless the agent starts within 30 s. The `Idempotency-Key` becomes the run ID. Reusing it with
-    other arguments returns 422 for an hour. After that, it returns the first run.
+    other arguments returns 422 for an hour, and then 400.
     """
     unsent, delay = _unsent(call, request), request.delay or 0
     run: handles.Run[Any] = await call.host.runs.start(

@@ -10,7 +10,9 @@ import io
 import tarfile
 import tempfile
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 from quorate.core import codec
 from quorate.core.machine import commands, ops
@@ -45,6 +47,13 @@ def comparisons(version):
     yield commands.compare_and_set("cas", ONE, target="value", operand=reordered)
     for operand in (hash_reference(stored), reordered):
         yield commands.txn([commands.compare("txn", "value", "=", operand)], [commands.get("txn")])
+
+
+def named_zones(version):
+    noon = datetime(2026, 7, 1, 12, tzinfo=ZoneInfo("Europe/Paris"))
+    yield commands.put("key", codec.encode_value(noon))
+    fixed = codec.encode_value(datetime.fromisoformat(noon.isoformat()))
+    yield commands.compare_and_set("key", ONE, target="value", operand=fixed)
 
 
 def tombstones(version):
@@ -110,6 +119,7 @@ def revoked_locks(version):
 
 SCENARIOS = {
     comparisons: (3, 4, 7, 9, 10, 11),
+    named_zones: (11,),
     tombstones: (3, 4, 7, 9, 10, 11),
     finished_jobs: (7, 9, 10, 11),
     failed_jobs: (7, 9, 10, 11),

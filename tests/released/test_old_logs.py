@@ -5,6 +5,7 @@ No digest would notice a difference, because all hosts apply such a log alike af
 
 import ast
 import inspect
+import textwrap
 import tarfile
 from importlib import import_module
 
@@ -30,10 +31,11 @@ def version_branches():
     for path in sorted((ROOT / "core" / "machine").rglob("*.py")):
         module = ".".join(("quorate", *path.relative_to(ROOT).with_suffix("").parts))
         for owner in ast.parse(path.read_text(encoding="utf-8")).body:
-            for method in owner.body if isinstance(owner, ast.ClassDef) else ():
+            is_class = isinstance(owner, ast.ClassDef)
+            for method in owner.body if is_class else [owner]:
                 for number, constant in enumerate(compared_versions(method)):
                     label = f"{owner.name}.{method.name}-{constant.id}"
-                    yield pytest.param(module, owner.name, method.name, number, id=label)
+                    yield pytest.param(module, is_class and owner.name, method.name, number, id=label)
 
 
 def compared_versions(method):
@@ -48,12 +50,12 @@ BRANCHES = [branch for branch in version_branches() if branch.values[2] != "befo
 
 @pytest.mark.parametrize(("module", "owner", "name", "number"), BRANCHES)
 def test_injected_bug_a_version_branch_is_deleted(monkeypatch, module, owner, name, number):
-    cls = getattr(import_module(module), owner)
+    cls = getattr(import_module(module), owner) if owner else import_module(module)
     method, edited = getattr(cls, name), {}
-    tree = ast.parse(f"if True:\n{inspect.getsource(method)}")
+    tree = ast.parse(textwrap.dedent(inspect.getsource(method)))
     compared_versions(tree)[number].id = "0"
     exec(ast.unparse(tree), method.__globals__, edited)  # tidy-ok: the project's own method
-    monkeypatch.setattr(cls, name, edited[name])
+    monkeypatch.setattr(method, "__code__", edited[name].__code__)
     assert any(outcome_of(entries) != outcome for entries, outcome in STORED.values())
 
 

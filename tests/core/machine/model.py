@@ -7,6 +7,8 @@ no indexes, counters or encodings.
 from __future__ import annotations
 
 import operator
+from copy import deepcopy
+from fractions import Fraction
 from typing import Any
 
 from quorate.core import codec
@@ -15,14 +17,32 @@ from quorate.core.machine import ops
 SIGNS = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
 
 
+class Unordered(Exception):
+    """A comparison that the machine must refuse."""
+
+
+def compare_decoded(first: Any, sign: str, second: Any) -> bool:
+    if sign in ("=", "!="):
+        return SIGNS[sign](first, second)
+    kinds = {type(first).__name__, type(second).__name__}
+    if kinds == {"str"}:
+        return SIGNS[sign](first, second)
+    if not kinds <= {"int", "float", "Decimal"}:
+        raise Unordered
+    return SIGNS[sign](Fraction(first), Fraction(second))
+
+
 class Model:
     """kv: (ns, key) -> [value, create, mod, version, lease]; queues: (kind, name) -> [[lease,
     owner, value, token], ...] with the holder first; names: name -> [epoch, revision, value, meta,
     lease]; leases: id -> [ttl, generation].
     """
 
+    read_bytes_max = 1 << 20
+
     def __init__(self) -> None:
         self.revision = 0
+        self.requests: dict[bytes, tuple[Any, list[Any]]] = {}
         self.kv: dict[tuple[str, str], list[Any]] = {}
         self.queues: dict[tuple[str, str], list[list[Any]]] = {}
         self.names: dict[str, list[Any]] = {}
@@ -31,7 +51,20 @@ class Model:
     def run(self, command: tuple[Any, ...]) -> list[Any]:
         op, *args = command
         name = next(name for name, value in vars(ops).items() if value == op).lower()
-        return getattr(self, name)(*args)
+        try:
+            return getattr(self, name)(*args)
+        except Unordered:
+            return ["failed", "not_ordered", None]
+
+    def once(self, request: bytes, shape: Any, command: tuple[Any, ...]) -> list[Any]:
+        """Returns the command's own result. A fingerprint is 8 bytes each of three digests."""
+        mark = b"" if isinstance(shape, int) else shape[1]
+        if request not in self.requests:
+            self.requests[request] = mark, deepcopy(self.run(command))
+        first, result = self.requests[request]
+        has_same_arguments = b"" in (first, mark) or first[:8] == mark[:8]
+        is_retry = len(mark) == 24 and first[8:16] == mark[8:16] and first[16:24] != mark[16:]
+        return result if has_same_arguments or is_retry else ["failed", "request_reused", None]
 
     def next(self) -> int:
         self.revision += 1
@@ -73,7 +106,9 @@ class Model:
         row = self.kv.get((ns, key))
         if target == "exists":
             return SIGNS[sign](row is not None, operand)
-        if target == "value":
+        if target == "decoded" and row and operand:
+            return compare_decoded(codec.decode_value(row[0]), sign, codec.decode_value(operand))
+        if target in ("value", "decoded"):
             value = row[0] if row else None
             if sign in ("=", "!="):
                 return SIGNS[sign](value, operand)
@@ -108,12 +143,26 @@ class Model:
         puts = [op for op in branch if op[0] == ops.PUT]
         if any(op[4] and op[4] not in self.leases for op in puts):
             return ["failed", "lease_expired", None]
+        is_unlimited = any(op[0] == ops.RANGE and not op[4] for op in branch)
+        if is_unlimited and deepcopy(self).read_bytes(branch) > self.read_bytes_max:
+            return ["failed", "too_large", None]
         before = dict(self.kv)
         self.next()
         results = [self.txn_op(op) for op in branch]
         if self.kv == before and not puts:
             self.revision -= 1
-        return [self.revision, held, results]
+        return [self.revision, held, results, *[True] * is_unlimited]
+
+    def read_bytes(self, branch: list[Any]) -> int:
+        """Run the operations, and return the size of what they read."""
+        rows: list[Any] = []
+        for op in branch:
+            result = self.txn_op(op)
+            if op[0] == ops.RANGE:
+                rows += result
+            elif op[0] == ops.GET and result:
+                rows.append([op[2], *result])
+        return sum(len(key) + len(value) + 64 for key, value, *_ in rows)
 
     def txn_op(self, op: tuple[Any, ...]) -> Any:
         if op[0] == ops.PUT:
@@ -125,7 +174,7 @@ class Model:
             return self.kv.get((op[1], op[2]))
         _, ns, start, stop, keys_max = op
         keys = [key for key in self.keys(ns) if key >= start and (stop is None or key < stop)]
-        return [[key, *self.kv[ns, key]] for key in keys[:keys_max]]
+        return [[key, *self.kv[ns, key]] for key in keys[: keys_max or None]]
 
     # --- leases
 
