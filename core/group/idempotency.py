@@ -161,8 +161,10 @@ class IdempotentProposer:
         if (name := self.name(request_id, retry)) is None:
             return await self._transport.propose(command, size_bytes, timeout)
         op = command[2][0] if command[0] == ops.WITH_UPLOADS else command[0]
-        is_checked = request_id is not None and intent is not None
-        fingerprint = self.fingerprint(scope, name, intent) if is_checked else b""
+        fingerprint = b""
+        if request_id is not None and intent is not None:
+            commands.validate(command)  # or the intent might not be encodable
+            fingerprint = self.fingerprint(scope, name, intent)
         once = commands.once(
             key_of(scope, name), op if shape is None else shape, command, fingerprint
         )

@@ -184,18 +184,18 @@ class KV:
         change: WriteKeywords,
     ) -> Applied:
         """Propose `command(lease or TTL)`."""
-        intent = change.get("request_id") and [intent_of(command(0)), ttl, lease != 0]
+        expiry = lease_id(lease) if ttl is None else (check_ttl(ttl, lease_id(lease)), 0)
+        intent = change.get("request_id") and intent_of(command(expiry))
         if size_bytes > large_values.INLINE_BYTES_MAX and self._needs_chunks(command(0)):
-            if ttl is not None:
-                check_ttl(ttl, lease_id(lease))
             short, uploads, change["timeout"] = await self._prepare(command(0), change)
             size_bytes = sum(len(field) for field in short if isinstance(field, bytes))
             command = partial(_with_lease, short, uploads)
         propose = self._proposer(key, intent, size_bytes)
         if ttl is None:
             return await propose(command(lease_id(lease)), **change)
-        unstarted = command((check_ttl(ttl, lease_id(lease)), 0))
-        started, change["timeout"] = await start_ttls(self._group, unstarted, change.get("timeout"))
+        started, change["timeout"] = await start_ttls(
+            self._group, command(expiry), change.get("timeout")
+        )
         return await propose(started, **change)
 
     def _needs_chunks(self, command: Command) -> bool:

@@ -30,9 +30,7 @@ from quorate.core.machine.jobs.job_commands import (
     OUTBOX,
     Cursor,
     NewJob,
-    Options,
     Take,
-    check_carried,
     outbox_key,
 )
 from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
@@ -43,7 +41,14 @@ from quorate.hosts.model.old_retries import REQUEST_ID_KEPT_MS
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
-from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View, size_of
+from quorate.hosts.queues.worker_messages import (
+    CALL_S,
+    PutOptions,
+    Report,
+    View,
+    encode_options,
+    size_of,
+)
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.queues.writes import Writes, read_job, size_of_job
 from quorate.hosts.user_code.value_validation import check_size
@@ -78,7 +83,6 @@ REGROUP_MAX_S: Final = 0.2
 """The longest that results are held back. The stream must still be remembered afterwards."""
 BatchKey = tuple[str, int]
 """A queue and a timeout in steps, so that calls with different timeouts fill parallel batches."""
-PLAIN: Final = PutOptions("normal", 0, None)
 Put = tuple[NewJob, dict[str, Any] | None]
 """A job, and the options that its handle declares."""
 NotAdded = View | Literal["full"]
@@ -527,22 +531,6 @@ class Jobs:
             return read()
         finally:
             self._gathered = None
-
-
-def encode_options(options: PutOptions) -> Options | None:
-    """Return the options of a put as its command has them. Raises `UsageError`."""
-    if options == PLAIN or options._replace(declared=None) == PLAIN:
-        return None
-    delay_ms = int(1000 * checks.seconds("delay", options.delay_s, 0))
-    expires_ms = 0
-    if options.expires_s is not None:
-        expires_ms = int(1000 * checks.seconds("expires", options.expires_s, 0.001))
-        if expires_ms <= delay_ms:
-            raise UsageError("expires= counts from the put, so it must be longer than delay=")
-    if options.carried is not None:
-        check_carried(options.carried)
-    key = "" if options.key is None else checks.job_key(options.key)
-    return Options(checks.priority(options.priority), delay_ms, expires_ms, key, options.carried)
 
 
 def checked_report(id_: str, token: int, verb: Verb, payload: Any) -> Report:

@@ -28,8 +28,8 @@ from quorate.hosts.model.leader_task import LeaderTask
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
-from quorate.hosts.queues.job_service import Jobs, encode_options
-from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, View
+from quorate.hosts.queues.job_service import Jobs
+from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, View, encode_options
 from quorate.hosts.queues.writes import read_job, size_of_job
 
 if TYPE_CHECKING:

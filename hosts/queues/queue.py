@@ -43,7 +43,13 @@ from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Work
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.outbox import JobOutbox, RunJob, committing_turn, put_in_run
 from quorate.hosts.queues.request_retries import with_retries
-from quorate.hosts.queues.worker_messages import PutOptions, View, chunks, put_outcome
+from quorate.hosts.queues.worker_messages import (
+    PutOptions,
+    View,
+    chunks,
+    encode_options,
+    put_outcome,
+)
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
@@ -248,7 +254,7 @@ class Queue(Generic[V]):
         """Add the fingerprint of a put under the caller's own ID to the context of its jobs."""
         if (id_ := change.get("request_id")) is None:
             return options
-        intent = [*map(canonical, values), *options._replace(carried=None, declared=None)]
+        intent = [*map(canonical, values), encode_options(options._replace(carried=None))]
         fingerprint = self._transport.once.fingerprint(self.name, checks.job_id(id_), intent)
         return options._replace(carried={**(options.carried or {}), FINGERPRINT: fingerprint})
 

@@ -6,8 +6,10 @@ from collections.abc import Awaitable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from quorate.core import codec
-from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, Take
+from quorate.core.errors import UsageError
+from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, Options, Take, check_carried
 from quorate.core.machine.jobs.job_rows import Verb
+from quorate.hosts.queues import checks
 
 CALL_S: Final = 5.0
 """The timeout of one attempt of a request that has no deadline."""
@@ -40,6 +42,25 @@ class PutOptions(NamedTuple):
     def is_basic(self) -> bool:
         """Whether the put has no options but a priority, a delay and a trace context."""
         return self == PutOptions(self.priority, self.delay_s, self.carried)
+
+
+PLAIN: Final = PutOptions("normal", 0, None)
+
+
+def encode_options(options: PutOptions) -> Options | None:
+    """Return the options of a put as its command has them. Raises `UsageError`."""
+    if options == PLAIN or options._replace(declared=None) == PLAIN:
+        return None
+    delay_ms = int(1000 * checks.seconds("delay", options.delay_s, 0))
+    expires_ms = 0
+    if options.expires_s is not None:
+        expires_ms = int(1000 * checks.seconds("expires", options.expires_s, 0.001))
+        if expires_ms <= delay_ms:
+            raise UsageError("expires= counts from the put, so it must be longer than delay=")
+    if options.carried is not None:
+        check_carried(options.carried)
+    key = "" if options.key is None else checks.job_key(options.key)
+    return Options(checks.priority(options.priority), delay_ms, expires_ms, key, options.carried)
 
 
 class Source(Protocol):

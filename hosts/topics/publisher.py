@@ -196,7 +196,9 @@ class Publisher:
         if request.retry is None:
             return await write(row, request)
         id_ = request.request_id or row.id
-        if not request.request_id:
+        if request.request_id:
+            request = request._replace(intent=[row.subject, codec.canonical(row.value)])
+        else:
             self._group.once.tracker.track(id_)
 
         def attempt(left_s: float) -> Awaitable[Receipt]:
@@ -211,9 +213,16 @@ class Publisher:
         store = self._store
         if self._group.once.is_done(_thing_of(row), request.request_id):
             again = UpdateRequest(
-                "strong", request.until, request.session, request_id=request.request_id
+                "strong",
+                request.until,
+                request.session,
+                request_id=request.request_id,
+                intent=request.intent,
             )
             return (await self._strongly(row, again))._replace(asked=request.level)
+        if request.intent is not None:
+            fingerprint = self._group.once.fingerprint(_thing_of(row), row.id, request.intent)
+            request = request._replace(fingerprint=fingerprint)
         if request.level != "strong":
             return await self._here(row, request)
         if store.writes.made_locally(row.topic, request.request_id):
@@ -286,9 +295,8 @@ class Publisher:
         sent = (row.put(self._background.unique()), size_of(row))
         left_s = plane.left(request.until)
         request_id = request.request_id or None
-        intent = request_id and [*row.subjects, *map(codec.canonical, row.values)]
         index, term, answer = await group.once.propose(
-            _thing_of(row), *sent, left_s, request_id, intent=intent
+            _thing_of(row), *sent, left_s, request_id, intent=request.intent
         )
         results.raise_for(answer, core.what(row.topic))
         if request.session is not None:

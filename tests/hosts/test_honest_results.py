@@ -37,7 +37,12 @@ def by_bytes(key):
 
 BUGS = {
     "one page": (checks.listings, pagination.Pages, "__await__", first_page),
-    "cut read": (checks.reads_of_transactions, checks, "get_prefix", lambda key: txn.GetPrefix(key, 1000)),
+    "cut read": (
+        checks.reads_of_transactions,
+        checks,
+        "get_prefix",
+        lambda key: txn.GetPrefix(key, 1000),
+    ),
     "true txn": (checks.truth_values, kv_results.TxnResult, "__bool__", lambda _: True),
     "true delete": (checks.truth_values, kv_results.Deleted, "__bool__", lambda _: True),
     "bytes": (checks.comparisons, checks, "value", by_bytes),

@@ -5,8 +5,8 @@ No digest would notice a difference, because all hosts apply such a log alike af
 
 import ast
 import inspect
-import textwrap
 import tarfile
+import textwrap
 from importlib import import_module
 
 import pytest
@@ -35,13 +35,15 @@ def version_branches():
             for method in owner.body if is_class else [owner]:
                 for number, constant in enumerate(compared_versions(method)):
                     label = f"{owner.name}.{method.name}-{constant.id}"
-                    yield pytest.param(module, is_class and owner.name, method.name, number, id=label)
+                    yield pytest.param(
+                        module, is_class and owner.name, method.name, number, id=label
+                    )
 
 
 def compared_versions(method):
     comparisons = [node for node in ast.walk(method) if isinstance(node, ast.Compare)]
     names = [node for one in comparisons for node in ast.walk(one) if isinstance(node, ast.Name)]
-    return [name for name in names if name.id.endswith("_VERSION")]
+    return [name for name in names if name.id.endswith("_VERSION") and name.id != "COMMAND_VERSION"]
 
 
 # Saving a state applies no command. `tests/live/test_rollback.py` checks the format that it writes.

@@ -90,4 +90,6 @@ def with_options(present: Mapping[str, Any] | None, given: Mapping[str, Any]) ->
         merged[fingerprints.CALLER] = fingerprints.caller()
         if work := old_retry.get():
             merged[OLD_RETRY] = work
+    if merged.get("after"):  # a reader that resumes need not know the arguments
+        merged.pop(fingerprints.CALLER, None)
     return merged

@@ -29,7 +29,7 @@ OVER_LIMITS: list[tuple[c.Command, str]] = [
     (c.put("k", b"", ns="n" * 49), "namespace"),
     (c.delete_prefix("k", keys_max=limits.DELETE_PREFIX_KEYS_MAX + 1), "1 to 1000"),
     (c.txn([], [c.get("k")] * (limits.TXN_OPS_MAX + 1)), "129 operations, 128 at most: split it"),
-    (c.txn([], [c.range_("", keys_max=1001)]), "1 to 1000"),
+    (c.txn([], [c.range_("", keys_max=1001)]), "0 to 1000"),
     (c.lease_grant(0), "time to live"),
     (c.lease_grant(limits.LEASE_TTL_MS_MAX + 1), "time to live"),
     (c.lock_acquire("L", 1, bytes(257)), "owner has 257 bytes"),

@@ -15,7 +15,19 @@ from tests.core.machine.model import Model
 from tests.core.machine.model_support import assert_same_state
 from tests.core.machine.workload import KEYS
 
-NUMBERS = [-5, 0, 1, 1.0, -0.5, 2**70, -(2**70), Decimal("1.00"), Decimal("-0.5"), 0.1, Decimal("0.1")]
+NUMBERS = [
+    -5,
+    0,
+    1,
+    1.0,
+    -0.5,
+    2**70,
+    -(2**70),
+    Decimal("1.00"),
+    Decimal("-0.5"),
+    0.1,
+    Decimal("0.1"),
+]
 OTHERS = ["", "b", "aa", "é", True, None, b"b", [1], [1.0], {"a": 1, "b": 2}, {"b": 2, "a": 1}]
 VALUES = [codec.encode_value(value) for value in NUMBERS + OTHERS]
 READ_BYTES_MAX = 300
@@ -84,11 +96,19 @@ def order_of_bytes(first, operator, second):
 BUGS = {
     "bytes are ordered": (compares, "_is_ordered", order_of_bytes),
     "bytes are equal": (compares, "_are_equal", lambda *_: False),
-    "a bool is a number": (compares, "is_orderable", lambda one: isinstance(one, (*compares._NUMBERS, str))),
+    "a bool is a number": (
+        compares,
+        "is_orderable",
+        lambda one: isinstance(one, (*compares._NUMBERS, str)),
+    ),
     "a read is cut after the writes": (txn.Transactions, "_reads_fit", lambda *_: True),
     "a read misses earlier writes": (txn, "merge", lambda _, stored: stored),
     "an ID matches anything": (request_ids, "is_repeat", lambda *_: True),
-    "a retry must be equal": (request_ids, "is_repeat", lambda a, b: not (a and b) or a[:8] == b[:8]),
+    "a retry must be equal": (
+        request_ids,
+        "is_repeat",
+        lambda a, b: not (a and b) or a[:8] == b[:8],
+    ),
     "an old ID matches nothing": (
         request_ids,
         "is_repeat",

@@ -97,7 +97,7 @@ async def test_a_repeated_request_may_differ_in_formatting_and_timeout(cluster, 
     assert (await ask("a", "PUT", "kv/y?version=0", 1, key="k-2"))[0] == 422
     assert (await ask("a", "PUT", "kv/y?version=0", 1, key="k-3"))[0] == 200
     kv = cluster.hosts["a"].kv
-    assert await kv.put("p", 1, request_id="r") == await kv.put("p", 2, request_id="r")
+    assert await kv.put("p", 1, request_id="r") == await kv.put("p", 1, request_id="r")
 
 
 @pytest.mark.runner(2, run=with_cluster)
@@ -122,13 +122,13 @@ async def test_eventual_writes_are_served_and_checked_without_a_majority(
     assert statuses == [200, 422, 200]
 
 
-def test_the_injected_bug_of_one_fingerprint_for_all_requests_hides_a_body(monkeypatch):
+def test_the_injected_bug_of_one_fingerprint_for_all_requests_leaves_it_to_the_write(monkeypatch):
     async def constant(request, operation):
         return b"the same"
 
     monkeypatch.setattr(idempotency, "fingerprint", constant)
 
     async def scenario(cluster, ask):
-        assert [(await ask("a", "PUT", "kv/k", n))[0] for n in (1, 2)] == [200, 200]
+        assert [(await ask("a", "PUT", "kv/k", n))[0] for n in (1, 2)] == [200, 400]
 
     with_cluster(scenario, 1)

@@ -262,15 +262,6 @@ async def test_the_hour_of_a_job_begins_with_its_first_attempt(
         assert len(usage_log()) == warnings
 
 
-async def test_an_id_with_other_arguments_warns(usage_log):
-    async with one_on_b(Account) as (_, account):
-        once = account.options(request_id="order-7")
-        assert [await once.add(5), await once.add(5), await once.add(cents=5)] == [5, 5, 5]
-        assert usage_log() == []
-        assert await once.add(-5) == 5
-        assert ["other arguments" in text for text in usage_log()] == [True]
-
-
 # --- discarded writes -----------------------------------------------------------------------------
 
 
@@ -327,11 +318,6 @@ async def test_leaving_a_stream_at_its_last_item_warns(usage_log, method, last, 
             ("quorate.core.machine.jobs.table.FIRST_ATTEMPT_VERSION", 99),
             test_the_hour_of_a_job_begins_with_its_first_attempt,
             {"delay_s": 4000, "attempt_s": 0, "wait_s": 4000, "warnings": 1},
-        ),
-        (
-            ("quorate.hosts.agents.activation.turn_runner.checksum", lambda *_, **__: 0),
-            test_an_id_with_other_arguments_warns,
-            {},
         ),
         (
             (TurnBuffer, "has_writes", False),

@@ -210,6 +210,6 @@ def test_equal_objects_match_in_comparisons():
 
 
 def test_injected_bug_a_comparison_of_bytes(monkeypatch):
-    monkeypatch.setattr(compares, "differ_only_in_order", lambda *_: False)
+    monkeypatch.setattr(compares, "_are_equal", lambda *_: False)
     with pytest.raises(quorate.CompareFailed):
         test_equal_objects_match_in_comparisons()

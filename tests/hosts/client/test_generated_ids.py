@@ -31,8 +31,8 @@ async def test_a_client_releases_its_generated_ids_and_no_others():
             await store.put(level, 1, consistency=level, retry=2)
             await topic.publish("subject", 1, consistency=level, retry=2)
         await until(lambda: use() == before)
-        assert (await store.put("given", 2, request_id="r")).version == given[0].version
-        assert await client.kv.put("k", 2, request_id="r") == given[1]
+        assert (await store.put("given", 1, request_id="r")).version == given[0].version
+        assert await client.kv.put("k", 1, request_id="r") == given[1]
 
 
 @scenario
@@ -43,5 +43,6 @@ async def test_malformed_keys_change_nothing():
         await link.read("group.forget", 60, [b"short", "r", 7])
         with pytest.raises(quorate.UsageError):
             await link.read("group.forget", 60, 7)
-        assert await client.kv.put("key", 2, request_id="r") and await client.kv.get("key") == 1
+        await client.kv.put("key", 1, request_id="r")
+        assert (await client.kv.get_record("key")).version == 1
         assert host.status()["in_service"]

@@ -27,7 +27,7 @@ async def keys(one: Client) -> None:
     watch = kv.watch("k/")
     await kv.put("k/a", odd)
     first = await kv.put("k/b", Item("tea", 2), request_id="once")
-    assert await kv.put("k/b", 0, request_id="once") == first
+    assert await kv.put("k/b", Item("tea", 2), request_id="once") == first
     assert (await kv.get("k/a"), await kv.get("k/b", type=Item)) == (odd, Item("tea", 2))
     assert (await anext(watch))[1:4] == ("put", "k/a", odd)
     assert (await anext(kv.watch("k/", after=watch.cursor))).key == "k/b"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
 
 import aiohttp
 import pytest
@@ -44,9 +45,9 @@ def with_client(scenario, count):
 
 
 async def pages_of(read):
-    found = [await read(after="")]
+    found = [await read(after="", limit=1000)]
     while found[-1].after is not None:
-        found.append(await read(after=found[-1].after))
+        found.append(await read(after=found[-1].after, limit=1000))
     return found
 
 
@@ -69,7 +70,7 @@ def test_a_client_lists_more_than_one_message_holds(bug, monkeypatch):
             await cluster.hosts["a"].kv.put(f"big/{number:02}", bytes(1_000_000))
         if bug:
             with pytest.raises(LimitExceeded):
-                await client.kv.range("big/")
+                await client.kv.range("big/", limit=1000)
             return
         assert [len(page) for page in await pages_of(client.kv.range)] == [14, 6]
         assert len([row async for row in client.kv.range("big/")]) == 20
@@ -107,8 +108,8 @@ def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
         await fill(host)
         for side in (host, client):
             for read, field in (
-                (lambda after, side=side: side.kv.range("r/", after=after), "key"),
-                (lambda after, side=side: side.registry.list("r/*", after=after), "name"),
+                (partial(side.kv.range, "r/"), "key"),
+                (partial(side.registry.list, "r/*"), "name"),
                 (side.agents.list, "name"),
                 (side.runs.list, "id"),
                 (side.queue("q").list, "id"),
@@ -116,6 +117,11 @@ def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
                 found = await pages_of(read)
                 assert [getattr(row, field) for page in found for row in page] == NAMES
                 assert max(map(len, found)) < ROWS, field
+                if read == side.runs.list:  # only the handles count towards its size
+                    assert len(await read()) == ROWS
+                    continue
+                with pytest.raises(LimitExceeded, match="async for"):
+                    await read()
         async with aiohttp.ClientSession(f"http://{host.admin_address}") as http:
             for path, rows, field in (
                 ("kv", "records", "key"),

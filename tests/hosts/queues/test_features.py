@@ -8,6 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group.fingerprints import UNKNOWN_CALLER, called_by
 from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.queues.queue import purge_for_http
@@ -273,11 +274,12 @@ async def put_again():
     """Return what a second put shows of jobs that are done, failed and waiting."""
     async with VirtualCluster.local(3, **FAST) as cluster:
         queue, other = cluster.hosts["a"].queue("q"), cluster.hosts["b"].queue("q")
-        await queue.put_many([*"abc"], request_id="r", key="k")
+        with called_by(UNKNOWN_CALLER):  # an ID without a fingerprint matches any put
+            await queue.put_many([*"abc"], request_id="r", key="k")
         await (await anext(queue.take())).done("result")
         await (await anext(queue.take())).fail("no", again=False)
         jobs = [*await other.put_many([*"wxyz"], request_id="r")]
-        jobs += await asyncio.gather(*(other.put(at, request_id="same") for at in (1, 2)))
+        jobs += await asyncio.gather(*(other.put(1, request_id="same") for _ in "12"))
         jobs.append(await other.put("v", request_id="r:1", retry=3))
         return [(job.status, job.value, job.key) for job in jobs]
 

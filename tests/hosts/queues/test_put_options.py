@@ -14,8 +14,7 @@ from quorate.hosts.admin.rpc import queues as handlers
 from quorate.hosts.admin.rpc.call import checked
 from quorate.hosts.api import queues as http
 from quorate.hosts.client.queues import RemoteJobs
-from quorate.hosts.queues.job_service import PLAIN, encode_options
-from quorate.hosts.queues.worker_messages import PutOptions
+from quorate.hosts.queues.worker_messages import PLAIN, PutOptions, encode_options
 from tests.scenarios import FAST, run_scenario
 
 SAMPLES = {

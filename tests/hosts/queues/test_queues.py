@@ -23,7 +23,7 @@ async def test_order_priority_delay_and_ids(cluster, _):
     queue = cluster.hosts["a"].queue("q")
     await queue.put("later", delay=5, priority="high")
     await queue.put("low", priority="low")
-    await asyncio.gather(*(queue.put(n, request_id=str(n % 40)) for n in range(80)))
+    await asyncio.gather(*(queue.put(n % 40, request_id=str(n % 40)) for n in range(80)))
     await queue.put("high", priority="high")
     await pause(1)
     shown = await queue.describe()

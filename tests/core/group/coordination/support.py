@@ -50,6 +50,6 @@ async def use_every_call(kv):
     while copy.copy() != expected:
         await pause(0.01)
     copy.close()
-    with pytest.raises(quorate.UsageError, match="== or !="):
+    with pytest.raises(quorate.UsageError, match="up to 1 MiB"):
         await kv.txn(If(quorate.value("k/1") < big(1)))
     await kv.delete_prefix("k/")

@@ -37,9 +37,10 @@ async def test_a_prefix_is_read_with_the_writes_before_it(a):
         assert page.after is None
     assert (await a.kv.txn(Then(get_prefix("a", limit=2)))).results[0].after == "a/1"
     await a.kv.put("big/1", bytes(600_000))
-    with pytest.raises(quorate.LimitExceeded) as refused:
-        await a.kv.txn(Then(put("k", 1), get_prefix("big/"), get_prefix("big/")))
-    assert refused.value.outcome == "applied"
+    for limit, outcome in ((None, "not_applied"), (9, "applied")):
+        with pytest.raises(quorate.LimitExceeded) as refused:
+            await a.kv.txn(Then(put("k", 1), *[get_prefix("big/", limit=limit)] * 2))
+        assert refused.value.outcome == outcome
 
 
 @scenario

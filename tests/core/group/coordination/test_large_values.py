@@ -87,7 +87,7 @@ def test_reads_are_limited_by_the_real_size(small, monkeypatch):
     async def story(_, host):
         for key in "abcde":
             await host.kv.put(key, big(key))
-        page = await host.kv.range()
+        page = await host.kv.range(limit=9)
         assert (len(page), page.after) == (2, "b")
         assert [row.value async for row in host.kv.range()] == [*map(big, "abcde")]
         with pytest.raises(quorate.LimitExceeded, match="fewer keys"):

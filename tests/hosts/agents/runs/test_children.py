@@ -271,7 +271,7 @@ async def test_the_ids_of_children_count_towards_the_size_of_a_page(monkeypatch)
         await host.runs.start(host.agents.get(Worker, "worker").work("y"), request_id="q")
         assert len(await host.runs.list("[pq]")) == 2
         monkeypatch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 3000)
-        assert len(await host.runs.list("[pq]")) == 1
+        assert len(await host.runs.list("[pq]", limit=9)) == 1
 
 
 @pytest.mark.usefixtures("quick_unloading")

@@ -46,7 +46,7 @@ class Edge(quorate.Agent):
 async def test_messages_arrive_once_in_order_and_results_keep_their_type():
     async with one_on_b(Edge) as (cluster, edge):
         run = await cluster.hosts["a"].runs.start(edge.letters(3))
-        for value, id_ in ((1, "z"), (9, "z"), (2, None), (3, "a")):
+        for value, id_ in ((1, "z"), (1, "z"), (2, None), (3, "a")):
             await run.send("letter", value, request_id=id_)
         assert await run == Letters([1, 2, 3])
         await run.send("letter", 3, request_id="a")

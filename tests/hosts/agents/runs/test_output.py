@@ -36,7 +36,8 @@ class Teller(quorate.Agent):
 )
 async def test_a_reader_ends_with_the_output_of_the_last_attempt(second, voices, takes_back):
     async with one_on_b(Teller) as (cluster, teller):
-        call, read = teller.options(request_id="s").story("abcdefghij", second, voices), []
+        args = "abcdefghij", second, voices
+        call, read = teller.options(request_id="s").story(*args), []
         async for piece in call:
             read.append(piece)
             if call.cursor == 5 * voices:
@@ -47,7 +48,7 @@ async def test_a_reader_ends_with_the_output_of_the_last_attempt(second, voices,
         assert any(isinstance(piece, quorate.TakenBack) for piece in read) == takes_back
         other = cluster.hosts["c"].agents.get("one")
         for after in (0, 3, len(read)):
-            again = other.options(request_id="s", after=after).story("", "")
+            again = other.options(request_id="s", after=after).story(*(("", "") if after else args))
             assert [piece async for piece in again] == read[after:]
 
 
