@@ -29,7 +29,6 @@ from quorate.consistency.store.waits import DurableQueue, MakeFuture, Notifier, 
 from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
-from quorate.core.fence import fenced_by
 from quorate.core.group.failure_rules import Failure, ending_error
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
@@ -362,9 +361,8 @@ class StoreContext(ReplicaHooks):
             self.shadowed.on_changed(store, key)
         listeners = self._listeners.get(store)
         if listeners:
-            with fenced_by(None):  # a weak write calls them in its caller's context
-                for listener in listeners.of(key):
-                    listener(store, key)
+            for listener in listeners.of(key):
+                listener(store, key)
 
     def observer(self, store: str) -> Listener:
         if self.watcher is None or self._listeners.get(store) or self.strong.has_any(store):

@@ -46,7 +46,7 @@ from quorate.core import codec, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
-from quorate.core.fence import write_in_flight
+from quorate.core.fence import fenced_by, write_in_flight
 from quorate.core.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
@@ -589,7 +589,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
         def report(key: str) -> None:
             try:
-                listener(self.name, key)
+                with fenced_by(None):  # it may be called in the writer's context
+                    listener(self.name, key)
             except Exception:  # it must not stop the replication that has called it
                 log.exception("a listener of store %r failed for key %.60r", self.name, key)
 

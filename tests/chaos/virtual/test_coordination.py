@@ -14,6 +14,8 @@ from quorate.chaos.virtual.catalogue import SUBJECTS
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.faults import USUAL
 from quorate.chaos.virtual.run import Run
+from quorate.core.errors import LockLost
+from quorate.hosts.queues.queue import Queue
 
 MUTANTS = virtual_mutants("limits", "barriers", "sharing", "fences")
 
@@ -56,6 +58,18 @@ def test_no_write_of_a_lost_lock_is_applied_when_disks_are_lost_too(seed: int) -
     report = Run(options, [SUBJECTS["fences"]]).run()
     assert report.verdict == "held", report.findings
     assert report.counts["writes"] > 10
+
+
+def test_a_write_that_is_applied_and_reported_as_refused_is_found(monkeypatch) -> None:
+    put = Queue.put
+
+    async def put_and_deny(*args, **options):
+        await put(*args, **options)
+        raise LockLost("nothing was written")
+
+    monkeypatch.setattr(Queue, "put", put_and_deny)
+    report = Run(draw(0, ("fences",), per_s=0.1), [SUBJECTS["fences"]]).run()
+    assert "raised LockLost, but was applied" in report.findings[0]
 
 
 @pytest.mark.parametrize("plant", MUTANTS, ids=lambda plant: plant.name)
