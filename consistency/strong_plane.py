@@ -96,7 +96,7 @@ class StrongPlane:
         self._absent_added = 0
         self._checked_index: int = -1
         self._checked_revision = -1
-        self._counts = dict.fromkeys(("writes", "conflicts", "reads"), 0)
+        self.counts = dict.fromkeys(("writes", "conflicts", "reads"), 0)
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -177,7 +177,7 @@ class StrongPlane:
 
     async def read(self, store: str, key: str, timeout_s: float) -> StrongRecord:
         """Read the record linearizably."""
-        self._counts["reads"] += 1
+        self.counts["reads"] += 1
         await self._group.read_point("linearizable", timeout_s)
         return self.peek(store, key)
 
@@ -277,7 +277,7 @@ class StrongPlane:
                 until = max(until, clock.monotonic() + on_progress())
             if written := write_of(store, key, applied):
                 return written
-            self._counts["conflicts"] += 1
+            self.counts["conflicts"] += 1
             tries += 1
             if not left():
                 raise NotCommitted(
@@ -298,7 +298,7 @@ class StrongPlane:
         """
         records = encode_stamped(stamp - 1, before), encode_stamped(stamp, value)
         command, size_bytes = link_command(UpdateTarget(STORE_PREFIX + store, key, 0), *records)
-        self._counts["writes"] += 1
+        self.counts["writes"] += 1
         index, term, answer = await self._group.propose(command, size_bytes, timeout_s)
         if not results.is_failed(answer):
             revision, held, puts = answer
@@ -321,7 +321,7 @@ class StrongPlane:
     ) -> Applied:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
         command = commands.put_stamped(key, value, stamp, STORE_PREFIX + store, version=version)
-        self._counts["writes"] += 1
+        self.counts["writes"] += 1
         size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32
         if request_id:
             thing = thing_of(store, key, tries)
@@ -334,4 +334,4 @@ class StrongPlane:
         return applied
 
     def statistics(self) -> dict[str, object]:
-        return {f"{name}_total": count for name, count in self._counts.items()}
+        return {f"{name}_total": count for name, count in self.counts.items()}

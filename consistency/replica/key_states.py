@@ -197,6 +197,7 @@ class StoreStates:
 
     def add(self, key: str, state: KeyState) -> None:
         """Add the state of a new key."""
+        self.has_had_keys = True
         self.states[key] = state
         self.dirty[key] = None
 

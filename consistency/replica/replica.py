@@ -174,7 +174,7 @@ class StoreReplica(ReplicaComponents):
     def read(self, store: str, key: str) -> KeyState | None:
         """Return a key's newest state. It is not yet synced if its `lsn` exceeds `synced_lsn`."""
         held = self.key_states.stores.get(store)
-        if held is None:
+        if held is None or not held.has_had_keys:
             return None
         return held.states.get(key) or held.load(key)
 

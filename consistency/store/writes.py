@@ -31,7 +31,7 @@ from quorate.consistency.store.receipts import (
     new_version,
 )
 from quorate.consistency.store.request_ids import FirstResult, RequestIds, made_before
-from quorate.consistency.store.rpc import StoreRpc, unpacked
+from quorate.consistency.store.rpc import NO_PAST, StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
@@ -50,8 +50,10 @@ from quorate.core.group import read_modify_write
 from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.fingerprints import reuse_error
 from quorate.core.group.loop_guard import fail_soon
+from quorate.core.machine.commands import put_stamped
 from quorate.core.machine.request_ids import is_repeat
 from quorate.core.machine.results import FAILED
+from quorate.core.machine.write_batch import STORE_PREFIX
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.typed.defaults import own_copy
 
@@ -101,6 +103,7 @@ class DirectWrites:
     def __init__(self, core: Keyspace) -> None:
         self._core = core
         self._name = core.name
+        self._ns = STORE_PREFIX + core.name
         self._plane = plane = core.plane
         self._group = plane.group
         self._replica = plane.replica
@@ -164,14 +167,18 @@ class DirectWrites:
 
     async def _put_strongly(self, key: str, value: bytes, floor: int, seconds: float) -> Receipt:
         plane = self._plane
-        stamp = plane.strong.new_stamp(floor)
-        index, term, answer = await plane.strong.propose(self._name, key, value, stamp, -1, seconds)
+        command = put_stamped(key, value, plane.strong.new_stamp(floor), self._ns)
+        plane.strong.counts["writes"] += 1
+        applied = await self._group.propose(command, len(key) + len(value) + 80, seconds)
+        index, term, answer = applied
+        if index > self._group.machine.applied_index or self._name in plane.catalog.successors:
+            await plane.catalog.check_write(self._name, applied)
         if answer[0] == FAILED:
             raise_refusal(self._name, key, answer)
         if self._holders[0] != index:
             self._holders = index, plane.context.strong_holders(index)
         _, count, stamp = answer
-        version, past = new_version((GROUP, count, stamp)), new_past(({}, index, stamp))
+        version, past = new_version((GROUP, count, stamp)), new_past((NO_PAST.vector, index, stamp))
         holders, keyring = self._holders[1], plane.keyring
         return new_receipt(
             ("strong", "strong", version, term, index, holders, True, plane.epoch, past, keyring)

@@ -114,22 +114,23 @@ class TimestampedRecords:
             return None
         revision, count = fx.revision, self._kv.count
         floors = {ns: self._tombstones.version_floor(ns) for ns in {c[2] for c in commands}}
+        if AGENT_MESSAGES in floors:
+            return None
         rows, events, answers = list[bytes](), list[Any](), list[Result]()
-        for stored, (_, _, ns, key, value, proposed, _) in zip(keys, commands, strict=True):
+        unpack, size_bytes = _HEADER_AND_STAMP.unpack_from, _HEADER_AND_STAMP.size
+        for stored, (_, _, ns, key, value, stamp, _) in zip(keys, commands, strict=True):
             revision += 1
             if (row := present[stored]) is None:
                 if fx.get(TOMBSTONES, stored) is not None:
                     return None
-                create, version, lease, stamp, count = (
-                    revision,
-                    floors[ns],
-                    0,
-                    proposed,
-                    count + 1,
-                )
-            else:
-                create, version, lease, stamp = _stamp_over(row, proposed)
-            if lease or ns == AGENT_MESSAGES or value is None:
+                create, version, lease, count = revision, floors[ns], 0, count + 1
+            elif len(row) < size_bytes:
+                create, version, lease, stamp = _stamp_over(row, stamp)
+            else:  # the common case of `_stamp_over`, without the call
+                create, _, version, lease, start, before = unpack(row)
+                if start != _WIDE or before >= stamp:
+                    stamp = _stamp_over(row, stamp)[3]
+            if lease or value is None:
                 return None
             version += 1
             record = encode_stamped(stamp, value)

@@ -328,6 +328,9 @@ class EventLog:
 def _watchable(events: list[Any], stamped: Set[int]) -> list[Any]:
     """Return the flattened events that have readers. Runs count their steps in the history."""
     watchable: list[Any] = []
+    is_all_puts = {*events[1::EVENT_FIELDS]} == {"kv.put"} and STEPS not in events[2::EVENT_FIELDS]
+    if is_all_puts and stamped >= {*events[::EVENT_FIELDS]}:  # a batch of store writes
+        return watchable
     for at in range(0, len(events), EVENT_FIELDS):
         revision, kind, ns = events[at : at + 3]
         is_stamped = revision in stamped and kind == "kv.put"

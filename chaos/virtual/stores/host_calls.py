@@ -84,6 +84,9 @@ class HostCalls:
         host = self.place.machine.live_host
         try:
             store = self.open_stores()[call.store]
+            if call.level == "strong":  # the default, so these calls name no level
+                policy = store._defaults.on_partition
+                store = InstrumentedStore(host.store(call.store, on_partition=policy))
             call.on_owner = self.place.data.owns(call.store, call.key)
             session = host.session(token) if call.level in ("session", "strong") else None
             if session is not None:  # otherwise `session.token` could fail after the call
@@ -133,10 +136,9 @@ class HostCalls:
         return max(0.001, call.deadline - self._watch.now())
 
     def _options(self, call: Call, session: Session | None) -> dict[str, Any]:
-        options: dict[str, Any] = {
-            "consistency": call.level,
-            "timeout": self._left_s(call),
-        }
+        options: dict[str, Any] = {"timeout": self._left_s(call)}
+        if call.level != "strong":
+            options["consistency"] = call.level
         if session is not None:
             options["session"] = session
         if call.wait_for > 1:
@@ -188,4 +190,4 @@ class HostCalls:
         if version.actor == GROUP:
             call.index, call.strong_version = receipt.index or 0, version.seq
         else:
-            call.dot, call.degraded = version[:2], call.level == "strong"
+            call.dot, call.degraded = version[:2], receipt.asked == "strong"

@@ -11,6 +11,7 @@ from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.run import Report, Run
 from quorate.chaos.virtual.stores.subject import StoresSubject
+from quorate.consistency.store import levels
 from tests.amounts import seed_batches
 
 MUTANTS = virtual_mutants("stores")
@@ -51,6 +52,12 @@ def test_every_seed_holds(seeds: range) -> None:
     assert {report.seed: report.findings for report in reports if report.verdict != "held"} == {}
     assert sum(report.counts["acked_updates"] for report in reports) > 30 * len(seeds)
     assert sum(report.counts["reads"] for report in reports) > 20 * len(seeds)
+
+
+def test_a_weak_default_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The simulator's strong calls name no level."""
+    monkeypatch.setattr(levels, "default_level", lambda options: "eventual")
+    assert any("strong:" in one for seed in range(SEEDS_MAX) for one in run(seed).findings)
 
 
 def test_there_is_a_known_seed_for_every_mutant() -> None:

@@ -55,7 +55,9 @@ class Caller:
 
     async def delete(self, key, number):
         view, options = self.writer()
-        await view.delete(key, **options)
+        is_deleted = bool(await view.delete(key, **options))
+        if view is self.store and options.get("consistency", "strong") == "strong":
+            assert is_deleted == (key in self.model)
         self.wrote(key, None)
 
     async def update(self, key, number):
@@ -102,7 +104,8 @@ async def compare_with_dict(size, seed):
     replicas = rng.choice((2, 3, 3))
 
     def open_store(host):
-        return host.store("s", consistency="strong", replicas=replicas)
+        host.store("s", replicas=replicas)
+        return host.store("s")
 
     async with uneven_cluster(size, rng) as cluster:
         caller = Caller(rng)

@@ -65,7 +65,7 @@ async def write_conflict(
     a: Host, b: Host, key: str, values: tuple[Any, Any], *, resolver: str
 ) -> None:
     """Write a key of "carts" concurrently on two hosts, until `a` has recorded the conflict."""
-    stores = [await open_carts(host, resolver=resolver) for host in (a, b)]
+    stores = [await open_carts(host, resolver=resolver, consistency="eventual") for host in (a, b)]
     for store in stores:
         await store.put("ready", 1, wait_for=2)
     await asyncio.gather(*(s.put(key, value) for s, value in zip(stores, values, strict=True)))

@@ -118,7 +118,8 @@ async def test_eventual_writes_are_served_and_checked_without_a_majority(
     await cluster.hosts["a"].kv.get("caught up")
     await cluster.kill("b")
     assert (await ask("a", "PUT", "stores/carts/keys/before", 2))[0] == 422
-    statuses = [(await ask("a", "PUT", "stores/carts/keys/k", n))[0] for n in (1, 2, 1)]
+    path = "stores/carts/keys/k?consistency=eventual"
+    statuses = [(await ask("a", "PUT", path, n))[0] for n in (1, 2, 1)]
     assert statuses == [200, 422, 200]
 
 
