@@ -122,18 +122,18 @@ class DirectWrites:
         ):
             return None
         self._plane.check()
-        seconds = self._group.seconds(timeout)
         if level == "strong":
             state = self._replica.read(self._name, key)
             if isinstance(state, CrdtState) or self._plane.context.cut_off():
                 return None
-            return self._put_strongly(key, value, 0 if state is None else state.stamp, seconds)
+            return self._put_strongly(key, value, 0 if state is None else state.stamp, timeout)
         if (
             level not in ("eventual", "session")
             or self._writer.before_first_update
             or self._writer.is_behind
         ):
             return None
+        seconds = self._group.seconds(timeout)
         refuse_weak_write(self._group, self._name)
         update = self._replica.put(self._name, key, value, floor=core.floor(key))
         return self._durable(update[2], update[3], level, seconds)
@@ -165,11 +165,15 @@ class DirectWrites:
             (level, level, version, None, None, plane.me, True, plane.epoch, past, plane.keyring)
         )
 
-    async def _put_strongly(self, key: str, value: bytes, floor: int, seconds: float) -> Receipt:
+    async def _put_strongly(
+        self, key: str, value: bytes, floor: int, timeout: float | None
+    ) -> Receipt:
         plane = self._plane
-        command = put_stamped(key, value, plane.strong.new_stamp(floor), self._ns)
+        if self._writer.clock_error is not None:
+            raise self._writer.clock_error
+        command = put_stamped(key, value, self._replica.hlc.now(floor), self._ns)
         plane.strong.counts["writes"] += 1
-        applied = await self._group.propose(command, len(key) + len(value) + 80, seconds)
+        applied = await self._group.propose(command, len(key) + len(value) + 80, timeout)
         index, term, answer = applied
         if index > self._group.machine.applied_index or self._name in plane.catalog.successors:
             await plane.catalog.check_write(self._name, applied)

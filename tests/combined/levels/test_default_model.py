@@ -124,7 +124,7 @@ async def compare_with_dict(size, seed):
                 await cluster.kill(victim)
             await calls
             if fault == "lost disk":
-                cluster.world.machines[victim].wipe()
+                cluster.world.machines[victim].disk.wipe(rng)
             network.heal()
             if fault != "partition":
                 await cluster.restart(victim)

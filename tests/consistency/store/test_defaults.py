@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 
@@ -135,27 +136,26 @@ async def test_a_log_of_weak_events_keeps_its_version_stamps_and_cursors(size):
 
 
 async def calls_without_owners():
-    async with default_stores(5, replicas=1) as (cluster, stores, weak):
-        key, store = key_owned(cluster, by="e"), stores["a"]
+    async with default_stores(5, replicas=1) as (cluster, _, weak):
+        key = key_owned(cluster, by="e")
         await weak["e"].put(key, "weak")
         await pass_time(1)
         await cluster.kill("e")
         await cluster.kill("a")
         await cluster.restart("a")  # only the other hosts can tell it of the weak write
-        store = cluster.hosts["a"].store("s")
         for wait_s in (4, 70):  # by then, another host has taken the key over
             await pass_time(wait_s)
             for host in cluster.hosts.values():
                 store = host.store("s")
                 for call in (
-                    store.get(key, timeout=1),
-                    store.cas(key, 1, version=0, timeout=1),
-                    store.update(key, str, timeout=1),
-                    store.keys(timeout=1),
+                    partial(store.get, key),
+                    partial(store.cas, key, 1, version=0),
+                    partial(store.update, key, str),
+                    store.keys,
                 ):
                     began = now()
                     with pytest.raises(StaleReplica, match="did not answer"):
-                        await call
+                        await call(timeout=1)
                     assert now() - began == pytest.approx(1, abs=0.1)
         read = asyncio.create_task(cluster.hosts["a"].store("s").get(key, timeout=30))
         await cluster.restart("e")
@@ -166,7 +166,6 @@ def test_a_key_whose_owners_are_unreachable_is_never_reported_as_missing():
     run_scenario(calls_without_owners())
 
 
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 def test_going_ahead_without_an_owner_is_caught(monkeypatch):
     view = adoption.owner_view
     monkeypatch.setattr(adoption, "owner_view", lambda *args, is_required: view(*args))
@@ -223,11 +222,7 @@ async def test_a_request_id_returns_its_first_weak_result_and_refuses_another_wr
         for store in stores["a"], weak["a"]:
             name = f"r{id(store)}"
             counter, log = store.pn_counter(name), store.events(name)
-            for write in (
-                (lambda value, **how: store.put(key, value, **how)),
-                counter.increment,
-                log.append,
-            ):  # noqa: B023
+            for write in partial(store.put, key), counter.increment, log.append:
                 await write(1, request_id=name)
                 await write(1, request_id=name)
                 with pytest.raises(UsageError, match="already used"):
