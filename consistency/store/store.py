@@ -166,9 +166,13 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 except NotFound:  # a strong write found the store deleted
                     until = began + self._plane.group.seconds(options.get("timeout"))
                     options["timeout"] = self._plane.left(until)
-        write = partial(self._writes.put, key, data)
         with write_in_flight():
-            return await self._write(key, options, write, lambda: [codec.canonical(data)])
+            return await self._write(
+                key,
+                options,
+                lambda asked: self._writes.put(key, data, asked),
+                lambda: [codec.canonical(data)],
+            )
 
     @resends_refusals
     async def update(
@@ -182,15 +186,15 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     ) -> Receipt:
         """Read a value, apply a function to it, and write the result.
 
-        A strong update is a compare-and-set that is retried until the deadline, so `fn` may run
-        more than once. At other levels, the update is atomic on this host only, and the store's
-        resolver handles concurrent updates from other hosts.
+        A strong update takes its turn like `kv.update`, so `fn` may run more than once. At other
+        levels, the update is atomic on this host only, and the store's resolver handles
+        concurrent updates from other hosts.
 
         Args:
             key: The key, 1 to 448 bytes of UTF-8.
             fn: A synchronous function from the current value to the new value. If it raises an
-                exception, nothing is written.
-            default: The argument of `fn` if the key does not exist.
+                exception or returns None, nothing is written.
+            default: The argument of `fn` if the key does not exist. Each call gets a copy.
             start_from: What a strong update reads. By default, it reads like `level="latest"`.
                 `"newest"` asks every reachable owner. `"strong"` reads the last strong write, and
                 a newer write of another level then goes to the conflict feed.
@@ -235,7 +239,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             return await self.operate(key, state.kind, "reset", [], **options)
         try:
             return await self._write(
-                key, options, partial(self._writes.put, key, None), lambda: "delete"
+                key, options, lambda asked: self._writes.put(key, None, asked), lambda: "delete"
             )
         except WrongType:  # only the key's owners have its CRDT
             if options.get("consistency"):
@@ -287,8 +291,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             raise UsageError(f"version= must be an int of 0 or more, not {version!r}")
         options: UpdateOptions = {"consistency": "strong", "timeout": timeout, "session": session}
         options |= {"request_id": request_id, "retry": retry}
-        write = partial(self._writes.cas, check_key(key), data, version)
-        return await self._write(key, options, write, lambda: [codec.canonical(data), version])
+        return await self._write(
+            check_key(key),
+            options,
+            lambda asked: self._writes.cas(key, data, version, asked),
+            lambda: [codec.canonical(data), version],
+        )
 
     async def promote(
         self,
@@ -368,8 +376,13 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 else codec.canonical(codec.encode_value([op, packed(args)]))
             )
 
-        write = partial(self._writes.operate, key, kind, op, args)
-        return await self._write(key, options, write, intent, crdt=True)
+        return await self._write(
+            key,
+            options,
+            lambda asked: self._writes.operate(key, kind, op, args, asked),
+            intent,
+            crdt=True,
+        )
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -682,7 +695,11 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         *,
         crdt: bool = False,
     ) -> Receipt:
-        """Make an update. If the store's deletion comes first, make it in the successor."""
+        """Make an update. If the store's deletion comes first, make it in the successor.
+
+        `write` must therefore look up `_writes` on each call. `intent` returns what a repeat under
+        the same request ID cannot change.
+        """
         refuse_if_replaced()
         while True:
             options, core = await self._ready(options), self._core

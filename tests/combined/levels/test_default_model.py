@@ -16,7 +16,7 @@ from tests.consistency.store.sides import pass_time
 from tests.scenarios import run_scenario
 
 ROUNDS = 4
-CALLS = 14
+CALLS = 10
 TIMEOUT = {"timeout": 2}
 
 
@@ -104,8 +104,9 @@ async def compare_with_dict(size, seed):
 
         async def make_calls():
             for _ in range(CALLS):
-                hosts = rng.choices(list(cluster.hosts.values()), k=4)
-                operations = rng.choice(OPERATIONS), "add", "add", "add"
+                hosts = rng.choices(list(cluster.hosts.values()), k=3)
+                hosts += hosts[1:] * 2  # several updates of one host share a commit
+                operations = rng.choice(OPERATIONS), *["add"] * 6
                 await asyncio.gather(
                     *(
                         call(model, operation, host, rng.choice(KEYS), next(numbers))
