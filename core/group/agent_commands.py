@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
+from quorate.core import codec
 from quorate.core.errors import AgentNotFound, Fenced, OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
@@ -28,8 +29,8 @@ _WHY_FENCED: Final = {
 }
 WRITE_OVERHEAD_BYTES: Final = 24
 
-Once = tuple[str, str, object]
-"""The scope, request ID and intent of `IdempotentProposer.propose`."""
+Once = tuple[str, str, list[Any] | None]
+"""The scope and the request ID of a call, and the arguments that a repeat cannot change."""
 
 
 class CommitResult(NamedTuple):
@@ -260,7 +261,8 @@ class Bindings:
         """
         group = self._group
         until = group.clock.monotonic() + group.seconds(timeout)
-        scope, request_id, intent = once or ("", None, None)
+        scope, request_id, arguments = once or ("", None, None)
+        intent = arguments and [codec.canonical(codec.encode_value(part)) for part in arguments]
         applied = await group.once.propose(
             scope, command, size_bytes, timeout, request_id, intent=intent
         )

@@ -161,6 +161,7 @@ SHELLS: dict[str, str] = {
     "core/tasks.py": "futures that outlive a cancelled caller",
     "core/time_slicing.py": "yields to the event loop",
     "core/group/batching.py": _CALLERS,
+    "core/group/fingerprints.py": "numbers the attempts of each event loop",
     "core/group/task_set.py": "creates and cancels background tasks",
     "core/group/command_versions.py": "waits for the switch that an operator has asked for",
     "core/forks.py": "descriptors, and the epoll of the loop",

@@ -22,7 +22,6 @@ from typing import (
     overload,
 )
 
-from quorate.core import codec
 from quorate.core.background_calls import resends_refusals, wait_for_earlier_turns
 from quorate.core.errors import (
     AgentNotFound,
@@ -369,7 +368,7 @@ class Agents(PublicApi):
         spec = Spec(version, args, demand, partition or "", place_until)
         data, meta_data = spec.encoded(), encode_meta(meta)
         owners = await self._ownership.owners_of(owner, until)
-        intent = request_id and [kind, codec.canonical(codec.encode_value([args, meta]))]
+        intent = [kind, args, meta] if request_id else None
         once = self._group.once
         request = once.name(request_id, retry)
 
@@ -1196,7 +1195,7 @@ class Agents(PublicApi):
         """
         self._group.own_loop.check()
         data, request = encode_meta(meta), self._group.once.name(request_id, retry)
-        once = None if request is None else (f"agent\0{name}\0meta", request, codec.canonical(data))
+        once = None if request is None else (f"agent\0{name}\0meta", request, [meta])
         await self._group.once.again(
             lambda left_s: self._bindings.update(name, meta=data, timeout=left_s, once=once),
             timeout=timeout,

@@ -111,7 +111,7 @@ async def test_a_store_takes_an_id_once_at_every_level(cluster: VirtualCluster, 
         added = await store.update(
             "u", lambda n: only_once(n), default=0, consistency="strong", request_id="r"
         )
-        local = await store.put("k", len(firsts), request_id="r")
+        local = await store.put("k", 0, request_id="r")
         here = await store.update("l", lambda n: only_once(n), default=0, request_id="r")
         counted = await store.pn_counter("n").increment(5, request_id="r", retry=3, wait_for=2)
         swapped = await store.cas("c", 1, version=0, request_id="r")

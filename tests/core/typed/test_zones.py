@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from datetime import datetime, time, timedelta
 from zoneinfo import ZoneInfo
 
-import cbor2
-import msgspec
+import cbor2  # tidy-ok: the decoder of the previous release
+import msgspec  # tidy-ok: as above
 import pydantic
 import pytest
 

@@ -78,7 +78,7 @@ async def test_hosts_and_clients_filter_alike():
                     await agents.list(**wrong)
         assert "till" not in cluster.hosts["b"].agents.kinds(), "listing registers no class"
         local = cluster.hosts["a"].agents.list(kind=Till)
-        assert ([one.name for one in local], local.after) == (["n1"], "n2")
+        assert ([one.name for one in local], local.after) == (names(1, 8, 9), None)
         assert len(await client.agents.list(kind="__main__:Shop")) == 7
 
 

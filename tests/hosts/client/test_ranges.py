@@ -102,7 +102,7 @@ async def test_get_many_checks_types_and_limits_on_hosts_and_clients() -> None:
                 await kv.get_many(map(str, range(GET_KEYS_MAX + 1)))
             with pytest.raises(quorate.LimitExceeded, match="fewer keys"):
                 await kv.get_many(large)
-            assert (await kv.range("large/", reverse=True)).after == large[1]
+            assert (await kv.range("large/", reverse=True, limit=99)).after == large[1]
         with pytest.raises(quorate.UsageError, match="quorate's own"):
             await client.kv.namespace("quorate", reserved=True).get_many(["a"])
 
