@@ -32,7 +32,8 @@ RANKS = {
     "hosts/topics": 14.7,  # its consumer groups stop as the workers of queues do
     "hosts/queues": 14.5,  # it uses runs, and the API of agents hands it out
     "core/platform": -1,
-    "core/tasks": 0,
+    "core/fence": 0.1,
+    "core/tasks": 0.2,
     "core/context_manager_errors": 0,
     "core/public_api": 0,
     "core/clock": 0,

@@ -1303,9 +1303,8 @@ async def _all(work: Iterable[Coroutine[Any, Any, bool]]) -> list[bool]:
             return await each
 
     results = await asyncio.gather(*map(one, work), return_exceptions=True)
-    for result in results:
-        if isinstance(result, BaseException):
-            raise result
+    if errors := [result for result in results if isinstance(result, BaseException)]:
+        raise errors[0]
     return [result for result in results if isinstance(result, bool)]
 
 

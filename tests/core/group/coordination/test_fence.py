@@ -18,6 +18,7 @@ from tests.amounts import SOAK
 from tests.async_tests import run_test
 from tests.core.group.coordination import fence_support as scenarios
 from tests.core.group.coordination.fence_support import deafen, lost_context, revoke
+from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST
 
 
@@ -77,7 +78,7 @@ async def test_a_revoked_lock_of_a_silent_holder_lasts_as_long_as_its_lease(is_l
         holder, waiter = (host for host in cluster.hosts.values() if host is not leader)
         began = now()
         await holder.lock("l").acquire()
-        await asyncio.sleep(2)
+        await pause(2)
         await revoke(waiter)
         if is_leader_killed:
             await cluster.kill(leader)
@@ -100,9 +101,9 @@ async def test_a_revoked_lock_is_no_key_with_a_deadline(monkeypatch):
         monkeypatch.setattr(host.runtime.group, "new_id", lambda: 1)
         await host.lock("\0key").acquire()
         await revoke(host, "\0key")
-        await asyncio.sleep(1)
+        await pause(1)
         assert await host.kv.get("key") == 1
-        await asyncio.sleep(2)
+        await pause(2)
         assert await host.kv.get("key") is None
 
 
@@ -123,7 +124,7 @@ async def test_a_cancellation_from_outside_stays_one(is_cancelled_first):
     async with hosts() as cluster:
         host = cluster.hosts["a"]
         task = asyncio.create_task(hold())
-        await asyncio.sleep(1)
+        await pause(1)
         events = [lambda: host.leases.lose_all("of a test"), task.cancel]
         for event in events[::-1] if is_cancelled_first else events:
             event()
@@ -236,7 +237,7 @@ async def program(host, rng, tasks, depth=0):
                     await (claim.release() if claim.kind == "lock" else claim.resign())
                     await program(host, rng, tasks, depth + 1)
         else:
-            await asyncio.sleep(rng.random() * 0.01)
+            await pause(rng.random() * 0.01)
 
 
 @pytest.mark.parametrize("seed", range(200 if SOAK else 2))
