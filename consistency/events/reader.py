@@ -129,7 +129,7 @@ class EventIdIndex:
 # one look-up and one heap operation, and the start of a page is found by binary search.
 
 
-STAMP_MIN = 1 << 48
+FIRST_STAMP = 1 << 48
 """Above every version, and below the stamp of any time after February 1970."""
 
 
@@ -151,7 +151,7 @@ class EventReadOptions(NamedTuple):
 
     def is_number(self, position: int) -> bool:
         """Return whether an integer position is the version of a strong event, and not a stamp."""
-        return self.strong or (self.is_numbered and position < STAMP_MIN)
+        return self.strong or (self.is_numbered and position < FIRST_STAMP)
 
     @property
     def weak_level(self) -> Any:

@@ -33,6 +33,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.tasks import cancel_and_wait, resolve
 
 BATCH_EVENTS_MAX = 60
+"""An event takes up to two of a transaction's operations."""
 BATCH_BYTES_MAX = 512 * 1024
 CLOSE_TO_DEADLINE_S = 0.005
 
@@ -60,7 +61,7 @@ class _PendingAppend:
     @property
     def alone(self) -> bool:
         """Whether the append has its own condition and so cannot be batched."""
-        return self.expected is not None or self.event.event_id is not None
+        return self.expected is not None
 
 
 class _Head(NamedTuple):
@@ -159,7 +160,10 @@ class StrongStrand:
             if one.done.done() or one.until - now < CLOSE_TO_DEADLINE_S:
                 _end([self._queue.popleft()], Timeout("the event was not appended in time"))
                 continue
-            if batch and (one.alone or size_bytes + one.size_bytes > BATCH_BYTES_MAX):
+            is_copy = one.event.event_id is not None and any(
+                other.event.event_id == one.event.event_id for other in batch
+            )
+            if batch and (one.alone or is_copy or size_bytes + one.size_bytes > BATCH_BYTES_MAX):
                 break
             if batch and (one.fence and one.fence.claims) != (
                 batch[0].fence and batch[0].fence.claims
@@ -176,17 +180,18 @@ class StrongStrand:
         group = self._group
         until = min(one.until for one in batch)
         fresh = False
-        while True:
+        # A caller that was cancelled may have released its lock, which would then fence nothing.
+        while batch := [one for one in batch if not one.done.done()]:
             left = until - group.clock.monotonic()
             if left <= 0:
                 raise Timeout(
                     "other writers won every attempt before the deadline; nothing was appended"
                 )
             head = self._head(group.machine)
-            first = batch[0]
             # checked first, since the original append changed the version
-            if self._is_repeated(first):
+            if not (batch := [one for one in batch if not self._is_repeated(one)]):
                 return
+            first = batch[0]
             if first.expected is not None and head.number != first.expected:
                 if not fresh:
                     await group.read_point("linearizable", left)

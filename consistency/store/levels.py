@@ -59,7 +59,8 @@ def default_level(options: Mapping[str, Any]) -> PlainLevel:
 
 def add_advice(error: Exception) -> None:
     """Make the error of a store say how to work without a majority."""
-    if type(error) is NoQuorum and not str(error).endswith(ADVICE):
+    if type(error) is NoQuorum and "has_advice" not in vars(error):  # queued calls share errors
+        vars(error)["has_advice"] = True
         error.args = (f"{error}. {ADVICE}",)
 
 

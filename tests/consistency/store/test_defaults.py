@@ -240,6 +240,16 @@ async def test_updates_never_share_their_default(level):
         assert (default, await stores["a"].get("b")) == ([], [1])
 
 
+async def test_contended_appends_with_ids_all_succeed_once():
+    async with default_stores(3) as (_, stores, _):
+        logs = [store.events("log") for store in stores.values()]
+        await asyncio.gather(
+            *(logs[n % 3].append(n // 4, event_id=str(n // 4)) for n in range(900))
+        )
+        assert sorted(event.value for event in await logs[0].read()) == [*range(225)]
+        assert await logs[0].version() == 225
+
+
 async def test_contended_updates_all_succeed():
     async with default_stores(3) as (_, stores, _):
         calls = [

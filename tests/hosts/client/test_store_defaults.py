@@ -40,6 +40,7 @@ async def test_a_client_gets_complete_listings_and_honest_deletes(monkeypatch):
             patch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 150)
             with pytest.raises(quorate.LimitExceeded, match="async for"):
                 await store.keys()
-            assert [key async for key in store.keys()] == ["count", "plain"]
+            listing = store.keys()
+            assert [key async for key in listing] == ["count", "plain"]
         for key in ("count", "plain"):
             assert [bool(await store.delete(key)) for _ in "12"] == [True, False]
