@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from hashlib import blake2b
 from typing import Any, Final
@@ -70,14 +70,19 @@ def caller() -> bytes:
 
 
 @contextmanager
-def called_by(other: bytes) -> Generator[None]:
-    """Attribute a block to another caller. For `UNKNOWN_CALLER`, no arguments are compared."""
-    token = current_attempt.set(Attempt(caller=other))
+def attempting(attempt: Attempt) -> Generator[None]:
+    """Attribute a block to an attempt."""
+    token = current_attempt.set(attempt)
     try:
         yield
     finally:
         with suppress(ValueError):  # the coroutine is being closed from another context
             current_attempt.reset(token)
+
+
+def first_write_wins() -> AbstractContextManager[None]:
+    """Give a block's requests no fingerprint, so that any later request is taken for a repeat."""
+    return attempting(Attempt(caller=UNKNOWN_CALLER))
 
 
 def act_for(context: Any) -> None:

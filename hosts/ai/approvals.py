@@ -23,7 +23,7 @@ from pydantic_ai.messages import ModelResponse
 
 from quorate.core import codec
 from quorate.core.errors import NotFound, Refused, Timeout, UsageError
-from quorate.core.group.fingerprints import UNKNOWN_CALLER, called_by
+from quorate.core.group.fingerprints import first_write_wins
 from quorate.hosts.agents.runs.rows import MAIL, OVER, step_key
 from quorate.hosts.agents.runs.steps import current_run, emit, patched, receive, step
 from quorate.hosts.ai.events import ApprovalDecision
@@ -181,7 +181,7 @@ class Approvals:
 
     async def _send(self, ask: Approval, letter: Letter) -> None:
         run = self._runs.get(ask.run)
-        with called_by(UNKNOWN_CALLER):  # the first of several answers wins
+        with first_write_wins():  # the first of several answers wins
             await run.send(_name(ask), letter, request_id=await self._id(ask), retry=AGAIN)
 
     async def _winner(self, ask: Approval) -> Letter | None:

@@ -8,6 +8,7 @@ from quorate.core import pagination, typed
 from quorate.core.group import fingerprints, kv_results, read_modify_write, txn
 from quorate.core.typed import defaults
 from tests.hosts import honest_results as checks
+from tests.hosts.agents.runs.hosts import pause
 
 
 def on_host(check):
@@ -90,6 +91,10 @@ class Stamper(quorate.Agent):
         if Stamper.calls % 2:
             raise ConnectionError
 
+    @quorate.on("news", "*", agent="stamper")
+    async def on_news(self, message):
+        await self.fail_once("message")
+
     @quorate.durable
     async def stamp(self):
         await quorate.step("stamp", lambda: self.fail_once("step"), retry=2)
@@ -106,6 +111,12 @@ def test_a_turn_a_step_and_a_body_may_repeat_only_their_own_calls():
         await stamper.options(request_id="first").fail_once("turn")
         await (await host.runs.start(stamper.stamp()))
         assert Stamper.calls == 6 and len(await host.queue("stamps").list()) == 3
+        stamper.options(delivery="at_least_once").tell.fail_once("tell")
+        await pause(30)
+        await host.topic("news").publish("sent", 1)
+        await pause(30)
+        assert Stamper.calls == 10 and len(await host.queue("stamps").list()) == 5
+        assert not host.agents.dead_letters() and not await host.topic("news").dead_letters()
         for call in (stamper.options(request_id="second").fail_once("turn"), stamper.stamp()):
             with pytest.raises(quorate.UsageError, match="already used"):
                 await call

@@ -10,6 +10,7 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from quorate.core.background_calls import call_context
@@ -21,7 +22,7 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.core.usage_warnings import warn_once
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
-from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
+from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
 from quorate.hosts.agents.state.deduplication import Answer, call_fingerprint
@@ -253,15 +254,26 @@ async def _run_traced(
     carried = options.get(CARRIED)
     id_ = str(options.get("request_id", ""))
     if not (carried or id_ or in_use()):
-        return await run_method(activation, turn, message, method)
+        with _attempt_of_tell(activation, options):
+            return await run_method(activation, turn, message, method)
     kind = "server" if message.kind == "ask" else "consumer"
-    with working(activation, "" if method is None else method.name, carried, id_, kind):
+    what = "" if method is None else method.name
+    with working(activation, what, carried, id_, kind), _attempt_of_tell(activation, options):
         try:
             return await run_method(activation, turn, message, method)
         except asyncio.CancelledError:
             if turn.stopped is None or turn.shared:
                 raise
             raise turn.stopped from None  # so that its span shows the reason
+
+
+def _attempt_of_tell(
+    activation: Activation, options: dict[str, Any]
+) -> AbstractContextManager[None]:
+    """An `at_least_once` tell has no request ID, but has the same number in every attempt."""
+    if GUARANTEED not in options or "request_id" in options:
+        return nullcontext()
+    return fingerprints.attempting(fingerprints.Attempt(activation.name, options[GUARANTEED]))
 
 
 async def run_method(

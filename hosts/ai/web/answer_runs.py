@@ -16,6 +16,7 @@ from typing import Any, Final
 from pydantic_core import from_json, to_json
 
 from quorate.core.errors import LimitExceeded, NotFound, Refused
+from quorate.core.group.fingerprints import first_write_wins
 from quorate.hosts.agents.runs.rows import OVER
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai import files
@@ -131,7 +132,8 @@ async def answer_run(
     id_ = f"{prefix}-{_attempt_of(earlier[-1]) + 1 if earlier else 0}"
     await _keep_message(chat, id_, posted.message, protocol)
     answer = chat.replace_question(key, new_text, **more) if run_id else chat.say(text, **more)
-    return await runs.start(answer, request_id=id_, retry=ATTEMPTS_MAX)
+    with first_write_wins():  # concurrent posts of one question may have different options
+        return await runs.start(answer, request_id=id_, retry=ATTEMPTS_MAX)
 
 
 async def _keep_message(chat: Chat, run: str, message: Json, protocol: type[Protocol]) -> None:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.core.group.fingerprints import UNKNOWN_CALLER, called_by
+from quorate.core.group.fingerprints import first_write_wins
 from tests.hosts.client.cluster_support import connected, scenario, until
 
 pytestmark = pytest.mark.processes
@@ -58,7 +58,7 @@ async def test_a_put_and_a_take_restore_their_options_after_a_delete():
 async def test_a_bulk_put_returns_more_stored_jobs_than_fit_one_answer():
     async with connected() as (host, client):
         values = [bytes([number]) * 900_000 for number in range(4)] + [bytes(1_500_000)]
-        with called_by(UNKNOWN_CALLER):  # an ID without a fingerprint matches any put
+        with first_write_wins():  # an ID without a fingerprint matches any put
             await host.queue("q").put_many(values, request_id="r")
         jobs = await client.queue("q").put_many(range(6), request_id="r")
         assert [job.value for job in jobs] == [*values, 5]
@@ -67,7 +67,7 @@ async def test_a_bulk_put_returns_more_stored_jobs_than_fit_one_answer():
 @scenario
 async def test_a_put_with_a_known_id_returns_the_stored_job():
     async with connected() as (host, client):
-        with called_by(UNKNOWN_CALLER):
+        with first_write_wins():
             await host.queue("q").put("first", request_id="r")
         await (await anext(host.queue("q").take())).fail("no", again=False)
         for key in (None, "k"):

@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from quorate.core.group.fingerprints import UNKNOWN_CALLER, called_by
+from quorate.core.group.fingerprints import first_write_wins
 from quorate.hosts.agents.messaging import local_methods
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.model.classes import AgentBaseTypes, Classes
@@ -271,7 +271,7 @@ async def test_a_renamed_undo_method_is_found():
         await pause(1)
         host = await deploy(cluster, RenamedTill)
         till = host.agents.get(RenamedTill, "till")
-        with called_by(UNKNOWN_CALLER):  # the arguments differ
+        with first_write_wins():  # the arguments differ
             run = await host.runs.start(till.trade(1), request_id="sale")
         await run.cancel()
         await pause(10)

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.fingerprints import UNKNOWN_CALLER, called_by
+from quorate.core.group.fingerprints import first_write_wins
 from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.queues.queue import purge_for_http
@@ -274,7 +274,7 @@ async def put_again():
     """Return what a second put shows of jobs that are done, failed and waiting."""
     async with VirtualCluster.local(3, **FAST) as cluster:
         queue, other = cluster.hosts["a"].queue("q"), cluster.hosts["b"].queue("q")
-        with called_by(UNKNOWN_CALLER):  # an ID without a fingerprint matches any put
+        with first_write_wins():  # an ID without a fingerprint matches any put
             await queue.put_many([*"abc"], request_id="r", key="k")
         await (await anext(queue.take())).done("result")
         await (await anext(queue.take())).fail("no", again=False)
