@@ -24,8 +24,8 @@ def test_a_host_gives_honest_results(check):
     on_host(check)
 
 
-def first_page(self):
-    return self._read(self._after, self._limit or 1000).__await__()
+async def first_page(self):
+    return await self._read(self._after, self._limit or 1000)
 
 
 def forgetful(stored, kind, what):
@@ -37,7 +37,7 @@ def by_bytes(key):
 
 
 BUGS = {
-    "one page": (checks.listings, pagination.Pages, "__await__", first_page),
+    "one page": (checks.listings, pagination.Pages, "_read_first", first_page),
     "cut read": (
         checks.reads_of_transactions,
         checks,
