@@ -29,6 +29,9 @@ class InstrumentedStore(Store):
     def __init__(self, store: Store) -> None:
         super().__init__(store._parts, store._defaults, store._open_parts)
 
+    def without_level(self, host: Host) -> InstrumentedStore:
+        return InstrumentedStore(host.store(self.name, on_partition=self._defaults.on_partition))
+
     async def seen(self, key: str, options: dict[str, Any]) -> reads.ReadResult:
         """The view that `get` and `get_entry` take their answer from."""
         asked: ReadOptions = {name: options[name] for name in options.keys() - {"timeout"}}  # type: ignore[assignment]
@@ -85,8 +88,7 @@ class HostCalls:
         try:
             store = self.open_stores()[call.store]
             if call.level == "strong":  # the default, so these calls name no level
-                policy = store._defaults.on_partition
-                store = InstrumentedStore(host.store(call.store, on_partition=policy))
+                store = store.without_level(host)
             call.on_owner = self.place.data.owns(call.store, call.key)
             session = host.session(token) if call.level in ("session", "strong") else None
             if session is not None:  # otherwise `session.token` could fail after the call
