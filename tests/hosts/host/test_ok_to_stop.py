@@ -104,7 +104,7 @@ async def test_updates_that_only_one_host_has_count_and_its_stop_warns(cluster, 
             message.get("k") not in ("push", "ae") and send(peer, message, *lane)
         ),
     )
-    await store.put("last", 1)
+    await store.put("last", 1, consistency="eventual")
     assert await reasons(cluster.hosts["a"], "b") == ["updates_pending"]
     assert await reasons(host, "b") == ["updates_pending"]
     await cluster.stop_host("b")

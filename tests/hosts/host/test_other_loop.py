@@ -153,7 +153,7 @@ def test_a_call_awaited_on_another_loop_is_refused_without_effect(there: Thread)
 def test_synchronous_calls_work_in_any_thread(there: Thread) -> None:
     host = there.host
     assert asyncio.run(host.kv.get("kept", level="local")) == 1
-    assert asyncio.run(host.store("plain").get("kept")) == 1
+    assert asyncio.run(host.store("plain").get("kept", level="local")) == 1
     named_here = host.store("named here")  # the handle serves on the host's own loop
     assert there.run(named_here.put("k", 1)).durable
     counter = host.agents.get("counter")
