@@ -5,6 +5,7 @@ can be read, and skips the others.
 from __future__ import annotations
 
 import datetime as dt
+from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -46,7 +47,8 @@ async def write(folder: Path) -> None:
             await store.or_set("set").add(value)
             await store.or_map("map").put(name, value)
             await store.events("log").append(value)
-            await host.cache("c").get_or_compute(name, lambda value=value: value, ttl=3600)
+            with suppress(codec.Malformed):  # a miss decodes what it has stored
+                await host.cache("c").get_or_compute(name, lambda value=value: value, ttl=3600)
 
 
 async def read(folder: Path) -> None:
