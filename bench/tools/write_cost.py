@@ -21,7 +21,7 @@ async def _rate(put: Callable[[str, bytes], Awaitable[object]], writers: int, pr
 
     async def write(key: str) -> int:
         count = 0
-        while time.perf_counter() < began + BURST_S:
+        while not count or time.perf_counter() < began + BURST_S:
             await put(key, count.to_bytes(100))
             count += 1
         return count

@@ -62,11 +62,14 @@ async def test_a_miss_returns_what_a_hit_returns(cluster: CacheHosts, /) -> None
 async def test_a_computation_may_take_a_minute_also_after_a_takeover(
     cluster: CacheHosts, /
 ) -> None:
+    async def slowly(value):
+        return await asyncio.sleep(59, value)  # tidy-ok: virtual time
+
     a, b, _ = cluster.open()
-    first = begin(a.get_or_compute("k", lambda: asyncio.sleep(59, "first")))
-    await asyncio.sleep(1)
-    second = begin(b.get_or_compute("k", lambda: asyncio.sleep(59, "second")))
-    await asyncio.sleep(30)
+    first = begin(a.get_or_compute("k", lambda: slowly("first")))
+    await asyncio.sleep(1)  # tidy-ok: virtual time
+    second = begin(b.get_or_compute("k", lambda: slowly("second")))
+    await asyncio.sleep(30)  # tidy-ok: virtual time
     first.cancel()
     assert await second == await a.get("k") == "second"
     with pytest.raises(Timeout):

@@ -24,7 +24,7 @@ async def reasons(host, host_id):
 
 
 async def fill(host, **options):
-    store = host.store("notes", **options)
+    store = host.store("notes", consistency="eventual", **options)
     for key in KEYS:
         await store.put(key, key)
     return store

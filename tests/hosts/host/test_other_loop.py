@@ -51,7 +51,7 @@ class Thread:
         await host.agents.ready()
         await host.agents.start(Counter, "counter")
         await host.kv.put("kept", 1)
-        await host.store("plain").put("kept", 1)
+        await host.store("plain").put("kept", 1, consistency="eventual")
 
     def end(self) -> None:
         self.run(self.host.stop())
@@ -92,7 +92,7 @@ REFUSED: dict[str, Callable[[Host], Awaitable[Any]]] = {
     "store.put": lambda h: h.store("plain").put("x", 1),
     "store.put, with options": lambda h: h.store("plain").put("x", 1, wait_for=1),
     "store.put, in memory": lambda h: h.store("plain").put("x", 1, durable=False),
-    "store.put, strong": lambda h: h.store("plain").put("x", 1, consistency="strong"),
+    "store.put, eventual": lambda h: h.store("plain").put("x", 1, consistency="eventual"),
     "store.update": lambda h: h.store("plain").update("kept", lambda _: 2),
     "store.delete": lambda h: h.store("plain").delete("kept"),
     "counter.increment": lambda h: h.store("plain").pn_counter("x").increment(),
