@@ -1,7 +1,7 @@
 """Sends a replica's identity and replication progress to its peers.
 
 It also tells them which stores have had weak writes, so that a strong read of any other store need
-not ask an owner. Peers pass that on, so a host learns it even while all owners are down.
+not ask an owner. Peers store that and pass it on, so it is known even while all owners are down.
 """
 
 from __future__ import annotations
@@ -13,9 +13,11 @@ from zlib import crc32
 from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.states import Vector
+from quorate.core import codec
 
 REPEAT_TICKS = 20
 """An unchanged progress report is repeated after this many ticks."""
+USED_STORES = b"used"
 
 
 def _checksum(store: str) -> int:
@@ -35,7 +37,9 @@ class Announcements:
         self._ticks = 0
         self._is_due = False
         stores = self.replica.key_states.stores
-        self._used_stores = [_checksum(name) for name in stores if stores[name].has_had_keys]
+        own = [_checksum(name) for name in stores if stores[name].has_had_keys]
+        heard = self.replica.log.meta(USED_STORES)
+        self._used_stores: list[int] = [*dict.fromkeys(own + (codec.loads(heard) if heard else []))]
         """The stores that have had keys on any host. The list only grows."""
         self._is_used = set(self._used_stores)
         self._sent_stores: dict[str, int] = {}
@@ -53,8 +57,10 @@ class Announcements:
         """Record the stores that a peer has announced. A `hello` lists all of them."""
         if is_hello:
             self._greeted.add(peer)
-        for checksum in checksums:
-            self._add(checksum)
+        if not self._is_used.issuperset(checksums):
+            for checksum in checksums:
+                self._add(checksum)
+            self.replica.log.put_meta(USED_STORES, codec.dumps(self._used_stores))
 
     def _add(self, checksum: int) -> None:
         if checksum not in self._is_used:

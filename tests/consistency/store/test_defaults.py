@@ -140,9 +140,10 @@ async def calls_without_owners():
         key = key_owned(cluster, by="e")
         await weak["e"].put(key, "weak")
         await pass_time(1)
-        await cluster.kill("e")
-        await cluster.kill("a")
-        await cluster.restart("a")  # only the other hosts can tell it of the weak write
+        for host_id in "abcde":
+            await cluster.kill(host_id)
+        for host_id in "abcd":  # no host that runs has ever had a key of the store
+            await cluster.restart(host_id)
         for wait_s in (4, 70):  # by then, another host has taken the key over
             await pass_time(wait_s)
             for host in cluster.hosts.values():
