@@ -134,9 +134,8 @@ class Stub(ast.NodeTransformer):
             plain = (type(None), ast.Constant)
             defaults[:] = [one if isinstance(one, plain) else parsed("...") for one in defaults]
         marks = [ast.unparse(one) for one in node.decorator_list]
-        marks = "".join(
-            f"@{one}\n" for one in marks if one not in ("abstractmethod", "resends_refusals")
-        )
+        hidden = "abstractmethod", "resends_refusals", "unfenced"
+        marks = "".join(f"@{one}\n" for one in marks if one not in hidden)
         gives = ast.unparse(self.visit(returns))
         if gives == "V" and self.inherited_value:
             gives = self.inherited_value
