@@ -2,12 +2,14 @@
 
 import asyncio
 import sys
-from datetime import datetime
+from datetime import datetime, time
+from zoneinfo import ZoneInfo
 
 import quorate
 
 LARGE = bytes(17 << 20)
 """More than fits into a message unless both sides have agreed on the larger limit."""
+ZONED = datetime(2031, 3, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))
 
 
 class Mirror(quorate.Agent):
@@ -122,6 +124,44 @@ async def use_everything(address):
         for use in (use_keys, use_locks, use_stores, use_queues, use_topics, use_agents):
             await use(client)
         assert client.statistics()["connections_total"] == 1
+
+
+async def read_zoned(address):
+    async with quorate.connect(address, timeout=60, ttl=120, silence=60) as client:
+        moment = await client.kv.get("zoned")
+        assert (moment, moment.utcoffset()) == (ZONED, ZONED.utcoffset())
+        assert (await client.kv.get("noon", type=time)).hour == 12
+        await client.kv.update("zoned", lambda old: old.replace(hour=13))
+
+
+async def use_safe_defaults(client):
+    """Make the calls that command version 12 changes. An older cluster must not refuse them."""
+    kv, store = client.kv, client.store("default")
+    weak = client.store("single", replicas=1)
+    keys = [f"row/{number:04}" for number in range(1100)]
+    async with client.lock("l") as lock:
+        assert (await store.put("k", ZONED, request_id="r")).achieved == "strong"
+        assert await store.get("k") == ZONED
+        assert await store.delete("k")
+        if isinstance(client, quorate.Host):
+            await asyncio.gather(*(store.update("n", lambda n: n + 1, default=0) for _ in range(5)))
+            assert await store.get("n") == 5
+            assert (await store.events("log").append(1)).level == "strong"
+            assert [event.value for event in await store.events("log").read()] == [1]
+        await asyncio.gather(*(part.put(key, 1) for key in keys for part in (kv, store)))
+        for key in keys[:9]:  # some have another owner
+            assert await weak.put(key, 1, request_id=key)
+            assert await weak.delete(key, request_id=f"not {key}")
+        condition = quorate.If(lock.held, quorate.value(keys[0]) > 0)
+        assert await kv.txn(condition, quorate.Then(quorate.get_prefix("row/000")))
+        await client.queue("q").put(1, request_id="job")
+        await client.topic("t").publish("subject", 1, request_id="message")
+    assert [row.key for row in await kv.range("row/")] == keys == await store.keys("row/")
+    await store.pn_counter("counter").increment()
+    assert await store.pn_counter("counter").value() == 1
+    await client.registry.register("name", 1, request_id="name")
+    assert await client.registry.unregister("name")
+    await (await client.leases.grant(10)).revoke()
 
 
 async def connect(address):

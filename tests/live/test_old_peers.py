@@ -51,12 +51,18 @@ async def test_a_client_of_the_previous_release_works_with_a_host():
         await host.agents.start(release_peer.Mirror, "mirror")
         await run_client(PREVIOUS, "use_everything", host.admin_address)
         assert await host.kv.get("lasting") == 1
+        await host.kv.put("zoned", release_peer.ZONED)
+        await host.kv.put("noon", release_peer.ZONED.timetz())
+        await run_client(PREVIOUS, "read_zoned", host.admin_address)
+        assert (await host.kv.get("zoned")).hour == 13
 
 
 @scenario
 async def test_a_client_works_with_a_host_of_the_previous_release(tmp_path):
     async with host_of(PREVIOUS, tmp_path / "a") as address:
         await release_peer.use_everything(address)
+        async with quorate.connect(address, **PATIENT) as client:
+            await release_peer.use_safe_defaults(client)
 
 
 @pytest.mark.parametrize("commit", REFUSED)

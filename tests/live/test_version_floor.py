@@ -8,7 +8,8 @@ import pytest
 import quorate
 from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE
 from quorate.core.wire.address import parse
-from tests.live.mixed_cluster import MixedCluster
+from tests.live.mixed_cluster import WAIT_S, MixedCluster
+from tests.live.release_peer import use_safe_defaults
 from tests.live.releases import COMMAND_VERSIONS, PREVIOUS, file_contents, source_tree
 from tests.tidy.source import ROOT
 
@@ -89,11 +90,19 @@ def test_a_host_that_finds_no_leader_is_refused_after_the_election(cluster):
     assert version_seen_by(cluster, "a") == COMMAND_VERSION_MIN - 1
 
 
-def test_hosts_of_both_releases_bootstrap_a_cluster(cluster):
+async def run_beside_previous_release(cluster):
+    peers = {name: cluster.peers[name] for name in "abc"}
+    async with quorate.Host("c", data=cluster.folder / "c", peers=peers, timeout_s=60) as host:
+        await host.ready(WAIT_S)
+        await host.kv.put("c", 1)
+        await use_safe_defaults(host)
+        assert host.status()["command_version"] == COMMAND_VERSION_MIN
+
+
+def test_hosts_of_both_releases_bootstrap_a_cluster_that_refuses_no_call(cluster):
     cluster.start("ab", source_tree(PREVIOUS))
-    cluster.start("c", ROOT)
-    cluster.succeed("kv", "put", "c", "1", via="c")
-    assert {version_seen_by(cluster, name) for name in "abc"} == {COMMAND_VERSION_MIN}
+    asyncio.run(run_beside_previous_release(cluster))
+    assert {version_seen_by(cluster, name) for name in "ab"} == {COMMAND_VERSION_MIN}
 
 
 @pytest.mark.parametrize("commit", [commit for commit in COMMAND_VERSIONS if commit != PREVIOUS])
