@@ -111,10 +111,8 @@ class MixWorkload(Workload):
     async def final_reads(self, client: Client) -> None:
         """Record every store in pages. An empty page shows that nothing was left out."""
         for name in self._stores:
-            store, after = (
-                client.host.store(name, replicas=self._replicas[name], consistency="eventual"),
-                "",
-            )
+            store = client.host.store(name, replicas=self._replicas[name], consistency="eventual")
+            after = ""
             options: dict[str, Any] = {"timeout": FINAL_S, "on_partition": "pause"}
             options["level"] = "linearizable" if name == "strong" else bounded(ms=FINAL_BOUND_MS)
             while True:

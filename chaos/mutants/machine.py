@@ -61,7 +61,7 @@ class UnconditionalSwap(KvSpace):
         return self.put(command[:6])
 
 
-def always_holds(*comparison: object, hashes: bool = False) -> bool:
+def always_holds(*comparison: object, in_txn: bool = False) -> bool:
     """Treat every comparison as true."""
     return True
 

@@ -72,10 +72,8 @@ class RemovingWorkload(Workload):
 
     async def invoke(self, client: Client) -> None:
         key = f"tags/{client.rng.randrange(KEYS)}"
-        tags, rng = (
-            client.host.store(STORE, consistency="eventual").or_set(key),
-            client.rng.random(),
-        )
+        tags = client.host.store(STORE, consistency="eventual").or_set(key)
+        rng = client.rng.random()
         if rng < 0.3:
             element = client.unique()
             async with client.op("add", key, element, level="crdt") as op:

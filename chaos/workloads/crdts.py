@@ -38,10 +38,8 @@ class CrdtsWorkload(Workload):
             await self._value(client, f"value/{number}")
 
     async def _tags(self, client: Client, key: str) -> None:
-        tags, rng = (
-            client.host.store(STORE, consistency="eventual").or_set(key),
-            client.rng.random(),
-        )
+        tags = client.host.store(STORE, consistency="eventual").or_set(key)
+        rng = client.rng.random()
         if rng < 0.5:
             element = client.unique()
             async with client.op("add", key, element, level="crdt") as op:
@@ -59,10 +57,8 @@ class CrdtsWorkload(Workload):
                 op.ok()
 
     async def _likes(self, client: Client, key: str) -> None:
-        likes, by = (
-            client.host.store(STORE, consistency="eventual").pn_counter(key),
-            client.rng.randint(1, 9),
-        )
+        likes = client.host.store(STORE, consistency="eventual").pn_counter(key)
+        by = client.rng.randint(1, 9)
         up = client.rng.random() < 0.6
         async with client.op("increment" if up else "decrement", key, by, level="crdt") as op:
             await (likes.increment if up else likes.decrement)(by, timeout=CALL_S)

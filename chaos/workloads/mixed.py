@@ -30,10 +30,8 @@ class MixedWorkload(Workload):
     )
 
     async def invoke(self, client: Client) -> None:
-        store, key = (
-            client.host.store(STORE, consistency="eventual"),
-            f"m/{client.rng.randrange(KEYS)}",
-        )
+        store = client.host.store(STORE, consistency="eventual")
+        key = f"m/{client.rng.randrange(KEYS)}"
         strong, read = client.rng.random() < 0.5, client.rng.random() < 0.5
         if read:
             level = "linearizable" if strong else "local"

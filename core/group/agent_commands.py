@@ -72,8 +72,8 @@ class Bindings:
     ) -> tuple[AgentRecord, str]:
         """Start an agent, and return its record and "started", "existing" or "replaced".
 
-        `once` makes the call idempotent. Raises `NameTaken` with
-        the record as `holder`, `LeaseExpired` for the host's lease, or `OwnerDead`.
+        `once` makes the call idempotent. Raises `NameTaken` with the record as `holder`,
+        `LeaseExpired` for the host's lease, or `OwnerDead`.
         """
         command = commands.agent_start(
             name,

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from quorate.core.errors import (
     Compacted,
@@ -260,7 +260,7 @@ class Barrier:
             "round completed"
         )
 
-    async def _clear(self, dropped: asyncio.Task[bool]) -> None:
+    async def _clear(self, dropped: asyncio.Task[Any]) -> None:
         rows = self._rows
         await dropped
         with suppress(QuorateError):

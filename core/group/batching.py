@@ -68,9 +68,8 @@ class Batcher(Generic[K, T, R]):
     ) -> R:
         """Write an item together with others that have equal `options` and the same fence.
 
-        Returns the item's result.
-        The item must be valid, because an error fails its whole batch. `limit_s` is a timeout or
-        a deadline, whichever `write` expects.
+        Returns the item's result. The item must be valid, because an error fails its whole batch.
+        `limit_s` is a timeout or a deadline, whichever `write` expects.
         """
         fence = current_fence.get()
         if fence is not None and not fence.is_begun:

@@ -213,7 +213,7 @@ class Group:
                     return await fail_soon(self.own_loop.create_future(), fence.error())
             except Overloaded as refusal:
                 return await fail_soon(self.own_loop.create_future(), refusal)
-            applied: Applied = await pending.waiter  # type: ignore[misc]
+            applied = await cast("asyncio.Future[Applied]", pending.waiter)
             if fence is not None and applied[2] == results.LOCK_LOST:
                 raise fence.error()
             return applied

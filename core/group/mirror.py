@@ -16,7 +16,7 @@ from contextlib import suppress
 from copy import copy, deepcopy
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core.codec import decode_value, encode_value, show_value
+from quorate.core.codec import decode_value, recode, show_value
 from quorate.core.errors import (
     Compacted,
     ConfigError,
@@ -130,7 +130,7 @@ class _Keeper:
 
     def _converted(self, key: str, value: object) -> object:
         if self.kind is None and isinstance(value, list | dict):
-            return _Encoded(encode_value(cast(object, value)))
+            return _Encoded(recode(cast(object, value)))
         try:
             return value if self.kind is None else as_type(value, self.kind, key)
         except UsageError as error:  # for the readers of this key; the updates must go on

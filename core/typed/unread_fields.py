@@ -34,8 +34,7 @@ def _parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
     """Like `nested_parts`, with an attribute in place of its alias, and with the items of sets."""
     value = without_root(value)
     if isinstance(value, set | frozenset):
-        members: Any = value
-        return [(at, _member_of(members, item), item) for at, item in enumerate(plain)]
+        return [(at, _member_of(value, item), item) for at, item in enumerate(plain)]
     names = attributes_by_key(value.__class__) or {}
     return [(names.get(key, key), part, item) for key, part, item in nested_parts(value, plain)]
 

@@ -96,7 +96,7 @@ def _request(engine: Engine, quoted: QuotedKeys, key: bytes, row: bytes) -> byte
     match request[3]:
         case [_, True, [[1], [bytes(), *_], [1]]] if request[0] == ops.TXN:
             return row  # `IdempotentProposer.first` deletes its key at once, and has no user data
-        case [_, bool(), [*_] as parts, *_]:  # a transaction keeps its outcome and its other parts
+        case [_, bool(), parts] | [_, bool(), parts, True]:  # a transaction keeps the rest
             parts[:] = [OMITTED if _quotes_deleted(part, quoted) else part for part in parts]
         case [*_, [str(name), _, life, str(), *_]] if agent := engine.get(AGENTS, name.encode()):
             request[3] = request[3] if agent_rows.decode(name, agent).life == life else OMITTED

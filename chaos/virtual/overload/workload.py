@@ -69,9 +69,7 @@ class Workload:
         if scenario.work == "key":
             await host.kv.namespace(NAME).put(key, value, retry=retry)
         elif scenario.work == "strong store":
-            await host.store(NAME, consistency="eventual").put(
-                key, value, consistency="strong", retry=retry
-            )
+            await host.store(NAME, consistency="strong").put(key, value, retry=retry)
         elif scenario.work == "eventual store":
             await host.store(NAME, consistency="eventual").put(key, value, wait_for=2, retry=retry)
         elif scenario.work == "job":

@@ -158,8 +158,8 @@ def lost_invalidation(patch: pytest.MonkeyPatch) -> None:
 def read_from_here(patch: pytest.MonkeyPatch) -> None:
     honest = Cache._get  # pyright: ignore[reportPrivateUsage]
 
-    async def get(self: Any, key: str, fn: Any, plan: Any, level: str, seconds: float) -> Any:
-        return await honest(self, key, fn, plan, "local", seconds)
+    async def get(self: Any, key: str, fn: Any, plan: Any, level: str, *rest: Any) -> Any:
+        return await honest(self, key, fn, plan, "local", *rest)
 
     patch.setattr(Cache, "_get", get)
 
