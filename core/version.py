@@ -13,6 +13,9 @@ PREVIOUS_RELEASE: Final = "0.4.0"
 COMMAND_VERSION_MIN: Final = 11
 """The command version of `PREVIOUS_RELEASE`. A group is raised to it before it serves any call."""
 
+SAFE_DEFAULTS_VERSION: Final = 12
+"""From this command version on, writes carry their fences, and request IDs their fingerprints."""
+
 GUARDED_VERSION: Final = 8
 """From this command version on, a data folder records the version, and a release that does not
 support it refuses the folder. The releases before it all store format 1.

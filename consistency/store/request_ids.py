@@ -29,7 +29,7 @@ from quorate.core import codec
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.group.idempotency import key_of
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO, REQUESTS_SHARE_RATIO
-from quorate.core.version import COMMAND_VERSION
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 STORE: Final = TOGETHER + "requests."
 """The name prefix of the ID stores. There is one such store for each replica count."""
@@ -163,8 +163,8 @@ class RequestIds:
 
     def keep(self, core: Keyspace, key: str, request_id: str, result: FirstResult) -> None:
         """Store the ID. Call it in the same event loop iteration as the update."""
-        is_understood = self._plane.group.machine.command_version >= COMMAND_VERSION
-        fields = [*result.version, *(result[1:] if is_understood else ())]
+        has_switched = self._plane.group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        fields = [*result.version, *(result[1:] if has_switched else ())]
         self._plane.replica.put(*self._place(core, key, request_id), codec.dumps(fields))
 
     async def heard(

@@ -24,7 +24,13 @@ from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
-from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
+from quorate.core.version import (
+    COMMAND_VERSION,
+    COMMAND_VERSION_MIN,
+    PREVIOUS_RELEASE,
+    SAFE_DEFAULTS_VERSION,
+    VERSION,
+)
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 
@@ -224,7 +230,7 @@ class CommandVersions:
     ) -> bytes:
         """Encode a batch that this host proposes."""
         version = self._group.machine.command_version
-        if version < COMMAND_VERSION:
+        if version < SAFE_DEFAULTS_VERSION:
             batch = [(command[0], *downgrade(command[1:])) for command in batch]
             fences = ()
         version = max(self._batch_version, version)

@@ -53,7 +53,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
-from quorate.core.version import COMMAND_VERSION, COMMAND_VERSION_MIN
+from quorate.core.version import COMMAND_VERSION_MIN, SAFE_DEFAULTS_VERSION
 
 UPKEEP_TIMEOUT_S = 5.0
 
@@ -228,7 +228,7 @@ class Group:
 
     def _may_be_repeat(self, command: Command) -> bool:
         """Return whether to ask the group for the first result of a write whose lock is lost."""
-        return self.machine.command_version >= COMMAND_VERSION and is_repeatable(command)
+        return self.machine.command_version >= SAFE_DEFAULTS_VERSION and is_repeatable(command)
 
     async def read_point(self, level: str, timeout: float | None) -> Machine:
         """Return the state machine once it can serve a read at this level.

@@ -43,7 +43,7 @@ from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.machine.downgrade import downgrade
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import cancel_and_wait, start_task
-from quorate.core.version import COMMAND_VERSION
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ticket_of
 from quorate.hosts.client.dial import Connection, Dialler, identity_of
@@ -458,7 +458,7 @@ class ClusterLink:
                 if exchange.name not in connection.calls:
                     exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
                     continue
-                is_old = connection.command_version < COMMAND_VERSION
+                is_old = connection.command_version < SAFE_DEFAULTS_VERSION
                 if is_old and exchange.fence == LOST:  # that host would apply the write
                     exchange.fail(LockLost(f"{exchange.what} was not sent"))
                     continue
