@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from os.path import commonprefix
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 from quorate.core.background_calls import call_context
 from quorate.core.error_logging import log
@@ -64,17 +65,25 @@ class NameKeeper:
         group: The access to the group.
         leases: Grants the lease, and cancels the task when the process stops.
         holder: The identity that this process shares with its predecessors, or None.
+        own_leases: The leases of all keepers of this process, to which this one adds its own.
         insists: Whether a name is bound again whenever it is free. Otherwise it is given up once
             someone else has removed or taken it.
     """
 
     def __init__(
-        self, group: GroupTransport, leases: Leases, holder: str | None, *, insists: bool
+        self,
+        group: GroupTransport,
+        leases: Leases,
+        holder: str | None,
+        own_leases: WeakValueDictionary[int, Lease],
+        *,
+        insists: bool,
     ) -> None:
         self._group = group
         self._leases = leases
         self._holders = KV(group, HOLDERS)
         self._holder = holder
+        self._own_leases = own_leases
         self._insists = insists
         self.names: dict[str, KeptName] = {}
         self._lease: Lease | None = None
@@ -113,7 +122,7 @@ class NameKeeper:
             except BaseException:
                 self._drop(lease)
                 raise
-        self._lease = lease
+        self._lease = self._own_leases[lease.id] = lease
         lease.when_lost(self._restart)
         if self._task is None or self._task.done():
             self._restart()
@@ -149,7 +158,7 @@ class NameKeeper:
             return False
         # The lease was granted after the predecessor's commands, so local reads have seen them.
         binding = await self._group.read("local", timeout, Machine.name, name)
-        if binding is None or self.owns(binding):
+        if binding is None or ((own := self._own_leases.get(binding.lease)) and not own.lost):
             return False
         holder = await self._holders.get(str(binding.lease), level="local", timeout=timeout)
         if holder == self._holder:

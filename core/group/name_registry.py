@@ -7,6 +7,7 @@ unregisters with its epoch cannot remove a later binding of the same name.
 from __future__ import annotations
 
 from typing import Any, NamedTuple
+from weakref import WeakValueDictionary
 
 from quorate.core import codec
 from quorate.core.errors import NotFound, UsageError
@@ -83,7 +84,8 @@ class Registry:
         self._group = group
         self._leases = leases
         self._holder = holder
-        self._shared_keeper = NameKeeper(group, leases, holder, insists=False)
+        self._own_leases = WeakValueDictionary[int, Lease]()
+        self._shared_keeper = NameKeeper(group, leases, holder, self._own_leases, insists=False)
         self._keepers: dict[str, NameKeeper] = {}
         """The keeper of each name of `keep_registered`."""
 
@@ -127,7 +129,7 @@ class Registry:
         if timeout is None:
             seconds += 2 * self._leases.session_ttl_s
         unbound = Registration(name, 0, 0, codec.encode_value(value), _encode_meta(meta), 0)
-        keeper = NameKeeper(self._group, self._leases, holder, insists=True)
+        keeper = NameKeeper(self._group, self._leases, holder, self._own_leases, insists=True)
         keeper.add(unbound)
         self._keepers[name] = keeper
         try:

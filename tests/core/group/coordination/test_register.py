@@ -45,6 +45,20 @@ async def test_an_outage_of_the_cluster_leaves_the_binding_untouched(cluster, a,
 
 
 @on_three
+async def test_a_process_does_not_take_its_own_name_for_a_predecessors(cluster, a, b, c):
+    await a.registry.keep_registered("kept", 1)
+    await a.registry.register("plain", 1)
+    with pytest.raises(quorate.NameTaken):
+        await a.registry.register("kept", 2)
+    assert (await a.registry.register("kept", 2, on_conflict="use_existing")).value == 1
+    with pytest.raises(quorate.NameTaken):
+        await a.registry.keep_registered("plain", 2, timeout=1)
+    assert await a.registry.unregister("kept") and await a.registry.unregister("plain")
+    await pause(2)
+    assert await b.registry.list(level="linearizable") == []
+
+
+@on_three
 async def test_a_successor_keeps_the_name(cluster, a, b, c):
     first = await b.registry.register("svc", "b")
     frozen = asyncio.ensure_future(freeze(cluster, "b", 16))
