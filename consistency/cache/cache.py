@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeAlias, TypeVar, Unpack, cast
+from typing import Any, TypeAlias, TypeVar, Unpack
 
 from quorate.consistency.cache import options as cache_options
 from quorate.consistency.cache.cache_commands import Applied, CacheCommands
@@ -156,15 +156,16 @@ class Cache(PublicApi):
             LimitExceeded: The key or the value is too large.
             Unavailable: The Raft group could not be reached.
         """
+        reader = results.answer_reader(fn)
         plan = Plan(
             cache_options.positive(self.options.ttl_s if ttl is None else ttl, "ttl"),
             self.options.stale_s if stale is None else stale,
             self.options.error_ttl_s if error_ttl is None else error_ttl,
             cache_options.dependencies(depends_on),
+            reader.again if reader is not None and reader.converts else None,
         )
         self._stores.remember(plan.depends_on)
         seconds = self._group.seconds(timeout)
-        reader = results.answer_reader(fn)
         if reader is not None:
             fn = results.checked(fn, reader, f"cache {self.name!r}, key {key!r:.60}")
         cache_options.check_key(key)
@@ -177,7 +178,7 @@ class Cache(PublicApi):
 
         try:
             async with deadline:
-                value = await self._get(
+                return await self._get(
                     key, fn, plan, level or self.options.level, seconds, on_compute
                 )
         except TimeoutError:
@@ -186,10 +187,6 @@ class Cache(PublicApi):
             raise Timeout(
                 f"cache {self.name!r}: no value of {key!r} within {total_s:g} s"
             ) from None
-        if reader is not None and reader.converts:
-            with suppress(ValueError):  # a plain result need not fit the annotation
-                value = reader.again(value)
-        return cast(T, value)
 
     async def get(
         self,
@@ -304,7 +301,7 @@ class Cache(PublicApi):
                     self._counts["stale_served"] += 1
                     self._refresh(key, fn, plan, lookup)
                 with suppress(codec.Malformed):  # written by another version: recompute it
-                    return self._serve(key, lookup.entry)
+                    return self._serve(key, lookup.entry, plan)
             self._counts["misses"] += not missed
             missed = True
             if lookup.flight is not None and not self._is_orphan(lookup.flight):
@@ -312,13 +309,15 @@ class Cache(PublicApi):
                 landed = await self._watcher.landing(key, lookup.flight_revision)
                 if landed is not None and not await self._is_outdated(landed):
                     with suppress(codec.Malformed):
-                        return self._serve(key, landed)
+                        return self._serve(key, landed, plan)
             elif key in self._beginning:  # only one local caller asks the group
                 await shield(self._beginning[key])
             else:
                 on_compute()
                 done, value = await self._compute(key, fn, plan, lookup)
                 if done:
+                    with suppress(ValueError):  # a plain result need not fit the annotation
+                        return plan.convert(value) if plan.convert else value
                     return value
             machine = await self._group.read_point("local", seconds)
 
@@ -343,11 +342,18 @@ class Cache(PublicApi):
         finally:
             on_begun()
 
-    def _serve(self, key: str, entry: Entry) -> Any:
+    def _serve(self, key: str, entry: Entry, plan: Plan) -> Any:
+        """Return an entry's value. Raises `Malformed` if other code has stored another type."""
         self._index.touch(key)
         if entry.failed:
             raise failure_of(entry)
-        return codec.decode_value(entry.value)
+        value = codec.decode_value(entry.value)
+        try:
+            return plan.convert(value) if plan.convert else value
+        except ValueError as error:
+            if value is None:  # often missing from the annotation of a lookup
+                return None
+            raise codec.Malformed(str(error)) from error
 
     def _is_orphan(self, flight: Flight) -> bool:
         """Return whether the record names this host although the computation is not running.

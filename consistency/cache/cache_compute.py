@@ -42,6 +42,8 @@ class Plan(NamedTuple):
     stale_s: float
     error_ttl_s: float
     depends_on: tuple[DependencyKey, ...]
+    convert: Callable[[Any], Any] | None = None
+    """Converts a value to the function's return annotation. Raises `ValueError`."""
 
 
 @dataclass(eq=False, repr=False)

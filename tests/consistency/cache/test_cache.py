@@ -59,6 +59,13 @@ async def test_a_miss_returns_what_a_hit_returns(cluster: CacheHosts, /) -> None
         assert [*map(repr, values)] == [repr(expected)] * 3
 
 
+async def test_a_cached_value_that_no_longer_fits_is_computed_again(cluster: CacheHosts, /) -> None:
+    a, b, _ = cluster.open()
+    await a.get_or_compute("k", lambda: {"euros": 4})
+    assert await b.get_or_compute("k", load_price) == Price(450)
+    assert await a.get("k") == {"cents": 450}
+
+
 async def test_a_computation_may_take_a_minute_also_after_a_takeover(
     cluster: CacheHosts, /
 ) -> None:
