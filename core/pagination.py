@@ -97,6 +97,8 @@ def size_of(value: object) -> int:
 class Page(list[T]):
     """The rows of a listing, or one page of them."""
 
+    __slots__ = ("__dict__", "after", "cursor")
+
     def __init__(self, rows: Iterable[T] = (), after: str | None = None, cursor: int = 0) -> None:
         super().__init__(rows)
         self.after = after

@@ -93,15 +93,17 @@ class Listing:
                 if len(page) < size or len(keys) >= limit:
                     return peer, keys
 
+        never_answered = set(plane.replica.others())  # the last round has too little time to tell
         while True:
             pages = dict(await plane.gather(map(ask, plane.nearest(plane.replica.others()))))
             silent = [peer for peer in plane.replica.others() if peer not in pages]
             if not is_strong or len(silent) < core.definition.replicas:
                 return list(pages.values())
+            never_answered -= pages.keys()
             await plane.notification.wait(min(until, plane.clock.monotonic() + ASK_AGAIN_S))
             plane.check()
             if not plane.left(until):
-                raise unreachable_error(f"{core.called}s", silent)
+                raise unreachable_error(f"{core.called}s", sorted(never_answered) or silent)
 
     async def _settle(self, key: str, exists_here: bool, until: float) -> bool:
         """Decide on a key about which this host and others disagree.

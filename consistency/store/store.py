@@ -6,6 +6,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
+from inspect import iscoroutinefunction
 from typing import Any, Generic, Unpack, overload
 
 from quorate.consistency.cache.host_local_map import LocalLayer
@@ -598,7 +599,12 @@ class Store(PublicApi, TypedKeys, Generic[V]):
 
         Returns:
             A function that cancels the subscription.
+
+        Raises:
+            UsageError: `listener` is async.
         """
+        if iscoroutinefunction(listener):
+            raise UsageError("on_change() takes a plain function, which may start a task")
 
         def report(key: str) -> None:
             try:

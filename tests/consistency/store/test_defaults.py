@@ -79,6 +79,8 @@ async def test_a_minority_merges_crdts_and_is_told_how_to_write_anything_else():
 async def test_keys_and_listeners_see_both_levels_also_after_a_partition():
     async with default_stores(5) as (cluster, stores, weak):
         heard = []
+        with pytest.raises(UsageError, match="plain function"):
+            stores["e"].on_change(asyncio.sleep)
         stores["e"].on_change(lambda *change: 1 / 0)
         cancel = stores["e"].on_change(lambda *change: heard.append(change))
         keys = [f"k{number:02}" for number in range(20)]
@@ -158,6 +160,8 @@ async def calls_without_owners():
                     with pytest.raises(StaleReplica, match="did not answer"):
                         await call(timeout=1)
                     assert now() - began == pytest.approx(1, abs=0.1)
+        with pytest.raises(StaleReplica, match=r"keep them \(e\)"):
+            await cluster.hosts["a"].store("s").keys()
         read = asyncio.create_task(cluster.hosts["a"].store("s").get(key, timeout=30))
         await cluster.restart("e")
         assert await read == "weak"
