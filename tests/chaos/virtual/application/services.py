@@ -52,9 +52,8 @@ async def test_name(quorate_cluster, has_bug):
         name = f"indexers/{host.id}"
         while True:
             with suppress(quorate.QuorateError):
-                if has_bug:
-                    return await host.registry.register(name, host.id, on_conflict="replace")
-                return await host.registry.keep_registered(name, host.id)
+                lease = await host.leases.session() if has_bug else None
+                return await host.registry.register(name, 1, on_conflict="replace", lease=lease)
             await asyncio.sleep(1)
 
     quorate_cluster.on_start(announce)
