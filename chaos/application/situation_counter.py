@@ -46,7 +46,7 @@ class SituationCounter:
 
         def lost(lease: Lease) -> None:
             for machine in world.serving() if lease.lost not in (REVOKED, STOPPED) else ():
-                for kind, _, held in holdings(machine.live_host):
+                for kind, _, held in holdings(machine.live_host, lease):
                     if held is lease:
                         world.reached(f"a lost {kind}")
             become_lost(lease)
