@@ -141,8 +141,12 @@ def _compile_parts(
     if is_validated and levels_left:
         raise TypeError("its validators would run again if another part failed")
     must_be_set = levels_left and is_pydantic and pydantic_support.has_defaults(kind)
+    # msgspec leaves a default on the class when it reads, and omits such a field when it writes.
+    on_class = {name for name in hints if not is_pydantic and _is_class_value(kind, name)}
 
     def check_objects(column: list[Any]) -> bool:
+        if on_class and not all(map(on_class.issubset, map(vars, column))):
+            return False
         if must_be_set and not all(hints.keys() <= m.__pydantic_fields_set__ for m in column):
             return False
         rows = list(map(vars, column)) if is_pydantic else column
@@ -158,6 +162,10 @@ def _compile_parts(
         return is_exact and _to_sorted(back) == plain == _to_sorted(column)
 
     return lambda column: check_objects(column) and (not is_validated or revalidate(column))
+
+
+def _is_class_value(kind: Any, name: str) -> bool:
+    return hasattr(kind, name) and not ismemberdescriptor(getattr(kind, name))
 
 
 def _field_hints(kind: Any, outer: tuple[type[Any], ...]) -> dict[str, Hint]:
