@@ -113,7 +113,7 @@ ReadPage = Callable[[str, int], Awaitable[Page[T]]]
 
 def check_limit(limit: object, rows_max: int) -> None:
     """Raise `UsageError` unless the argument `limit=` is None or in its range."""
-    if limit is not None and (not isinstance(limit, int) or not 0 < limit <= rows_max):
+    if limit is not None and (type(limit) is not int or not 0 < limit <= rows_max):
         raise UsageError(f"limit must be 1 to {rows_max}, not {limit!r:.60}")
 
 

@@ -30,6 +30,7 @@ from quorate.core.machine.limits import REQUEST_KEY_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import Retry, retry_of
 from quorate.core.value_checks import check_text
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 REQUEST_ID_CHARS_MAX: Final = 256
 RECENT_REQUESTS_MAX: Final = 4096
@@ -245,6 +246,14 @@ class HostIdempotentProposer(IdempotentProposer):
     def __init__(self, group: IdempotencyGroup) -> None:
         super().__init__(group, self.forget)
         self._group = group
+
+    def fingerprint(
+        self, scope: str, request_id: str, intent: object, caller: bytes | None = None
+    ) -> bytes:
+        """Return none during a rolling upgrade, where any request is taken for a repeat."""
+        if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:
+            return b""
+        return super().fingerprint(scope, request_id, intent, caller)
 
     def forget(self, keys: list[bytes]) -> None:
         """Start to delete the records of requests."""

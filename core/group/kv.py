@@ -79,7 +79,9 @@ class KV:
 
     A write with a `request_id` is idempotent. For at least an hour, repeating it on any host
     changes nothing and gives the first result, even if that was a rejection. An ID applies to one
-    key, or to the transactions of a namespace. Reusing it for another write raises `UsageError`.
+    key, or to the transactions of a namespace. Reusing it there for another write raises
+    `UsageError`. `update` and `increment` have IDs of their own, so a `put` and an `update` with
+    the same ID both take effect.
 
     Every method raises `UsageError` for invalid arguments. The `outcome` of an `Unavailable` error
     says whether the write happened.
@@ -315,7 +317,9 @@ class KV:
     ) -> Receipt:
         """Compare and set: write a value only if the key meets a condition.
 
-        Give exactly one of `version`, `revision` and `expected`.
+        Give exactly one of `version`, `revision` and `expected`. `expected` is compared with the
+        whole stored value, as by `quorate.value`. Guard a value that was read with `type=` by its
+        revision or version, because its class may lack a stored field or fill in a default.
 
         Args:
             key: The key to write.

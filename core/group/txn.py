@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 from zlib import crc32
 
 from quorate.core import codec
@@ -44,7 +44,7 @@ class Compare:
         opposite: dict[Operator, Operator] = {"=": "!=", "!=": "="}
         if self.operator not in opposite:
             raise UsageError(
-                f"{self.operator} cannot be negated: write the opposite comparison instead"
+                f"{self.operator} cannot be negated: keep the comparison, and swap Then and Else"
             )
         return Compare(self.key, self.target, opposite[self.operator], self.operand)
 
@@ -100,6 +100,13 @@ class Subject:
     def __gt__(self, other: Any) -> Compare:
         return self._compare(">", other)
 
+    def __ge__(self, other: Any) -> NoReturn:
+        raise UsageError(
+            "a transaction has no >= or <=: for whole numbers, write `> 0` in place of `>= 1`; "
+            "otherwise test the opposite with < or >, and swap Then and Else"
+        )
+
+    __le__ = __ge__
     __hash__ = None  # type: ignore[assignment]
 
 
@@ -163,8 +170,11 @@ def created(key: str) -> Subject:
 def value(key: str) -> Subject:
     """Compare a key's whole value in `If`, as in `value("k") == "done"`.
 
-    Values are equal as in Python: 1 equals 1.0, and the order of a dict does not matter. `<` and
-    `>` compare a number with a number or a string with a string, and are false for a missing key.
+    Values are equal as in Python: 1 equals 1.0 and True, and up to 1 MiB the order of a dict does
+    not matter. `<` and `>` compare two numbers or two strings, and are false for a missing key.
+
+    An object that was read with `type=` differs from the stored value if its class lacks a stored
+    field or has filled in a default. Guard such a value with `revision` or `version`.
 
     Args:
         key: The key to compare.

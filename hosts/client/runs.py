@@ -14,7 +14,7 @@ from quorate.core import codec
 from quorate.core.background_calls import call_context
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.pagination import LocalPages, Page, following
+from quorate.core.pagination import LocalPages, Page, check_limit, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key
 from quorate.hosts.agents.runs.listing import Order, Query
@@ -22,9 +22,9 @@ from quorate.hosts.agents.runs.result_metadata import read_result, with_note
 from quorate.hosts.agents.runs.rows import check_channel
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.runs import (
+    PAGE_ROWS_MAX,
     Runs,
     _Call,  # pyright: ignore[reportPrivateUsage]  # of the class that is inherited from
-    _check_limit,  # pyright: ignore[reportPrivateUsage]  # the same
     _taken,  # pyright: ignore[reportPrivateUsage]  # the same
     check_retention,
 )
@@ -254,7 +254,7 @@ class RemoteRuns(Runs):
                     "runs.list", link.timeout_s, pattern, status, after, size
                 )
             else:
-                _check_limit(limit)
+                check_limit(limit, PAGE_ROWS_MAX)
                 fields = query.checked(after)._asdict()
                 found = await self._request("runs.list", None, **fields, after=after, limit=size)
                 rows, more = found["runs"], [found["after"]]

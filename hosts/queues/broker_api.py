@@ -7,7 +7,7 @@ from asyncio import get_running_loop
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from quorate.core.group.fingerprints import UNKNOWN_CALLER, Attempt, current_attempt
+from quorate.core.group.fingerprints import first_write_wins as first_write_wins
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.handler_runner import Limits, ReportingStage, Verdict
 from quorate.hosts.queues.job import Job
@@ -29,11 +29,6 @@ async def finish_taken(queue: Queue[Any], id_: str, token: int) -> None:
     job = Job[Any](queue._ref, {"id": id_, "data": b""}).taken_with(token)
     # `Job.done` would refuse an expired take, which the holder's own report could still finish.
     await job._settle("finish", encoded(None, "the result"), {})
-
-
-def ignore_arguments() -> None:
-    """Let the current task repeat a request ID with other arguments."""
-    current_attempt.set(Attempt(caller=UNKNOWN_CALLER))
 
 
 def was_delivered_before(job: Job[Any]) -> bool:

@@ -256,7 +256,8 @@ class Queue(Generic[V]):
             return options
         intent = [*map(canonical, values), encode_options(options._replace(carried=None))]
         fingerprint = self._transport.once.fingerprint(self.name, checks.job_id(id_), intent)
-        return options._replace(carried={**(options.carried or {}), FINGERPRINT: fingerprint})
+        carried: dict[str, Any] = {**(options.carried or {}), FINGERPRINT: fingerprint}
+        return options._replace(carried=carried) if fingerprint else options
 
     async def _stored_job(self, view: View, options: PutOptions, timeout: float | None) -> Job[V]:
         """Return the job that a put found, and fetch its value if necessary."""

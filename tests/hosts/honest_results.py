@@ -1,6 +1,7 @@
 """Checks that results say what happened. Each takes a host or a client, and the host."""
 
 import asyncio
+import operator
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from decimal import Decimal
@@ -29,6 +30,9 @@ async def listings(side, host):
     assert len(rows) == ROWS and rows.after is None
     assert await kv.range("row/", reverse=True) == rows[::-1]
     assert (await kv.range("row/", limit=10)).after == "row/0009"
+    for listing in (kv.range, side.runs.list):
+        with pytest.raises(quorate.UsageError, match=r"limit must be|got `bool`"):
+            await listing(limit=True)
     await host.queue("listed").put_many(range(ROWS))
     assert len(await side.queue("listed").list()) == ROWS
     with pytest.MonkeyPatch.context() as patch:
@@ -81,6 +85,11 @@ async def comparisons(side, _):
     for operand in (None, True, b"a", [1], NOON):
         with pytest.raises(quorate.UsageError):
             If(compared > operand)
+    for unsupported in (operator.ge, operator.le, lambda left, right: ~(left < right)):
+        with pytest.raises(quorate.UsageError, match="swap Then and Else"):
+            unsupported(compared, 1)
+    await kv.put("compared", 1)
+    assert await kv.txn(If(operator.eq(compared, True)))
 
 
 @dataclass
@@ -118,6 +127,24 @@ async def updates(side, _):
     await kv.put("user", {"title": "ann", "years": 3, "plan": "team"})
     await kv.update("user", lambda user: user, type=Renamed)
     assert await kv.get("user") == {"name": "ann", "age": 3, "plan": "team"}
+
+
+@dataclass
+class Price:
+    amount: int
+    currency: str = "EUR"
+
+
+async def typed_values(side, _):
+    """Equal objects are stored alike, and are compared with the whole stored value."""
+    kv = side.kv
+    for stored in ({"amount": 1, "currency": "EUR", "tax": 2}, {"amount": 1}):
+        await kv.put("price", stored)
+        price = await kv.get("price", type=Price)
+        assert not await kv.txn(If(value("price") == price))
+        await kv.cas("price", price, revision=(await kv.get_record("price")).revision)
+        assert await kv.get("price") == {"amount": 1, "currency": "EUR"}
+        assert await kv.txn(If(value("price") == price, value("price") == Price(1)))
 
 
 class Ledger(quorate.Agent):
@@ -209,10 +236,28 @@ async def reused_ids(side, host):
         calls = [(1, id_), (1, id_, -1), (2, id_), (1, id_)]
         refused = [await is_refused(write, side, *call) for call in calls]
         assert refused == [False, False, True, False], name
+    await side.kv.update("put", lambda _: "another scope", request_id="put")
+    assert await side.kv.get("put") == "another scope"
     assert await ledger(side, request_id="ask").book(entry={"n": 1, "other": 0})
     with pytest.raises(quorate.UsageError):
         await side.queue("q").put_many([1, 2, 3], request_id="jobs")
     assert len(await side.queue("q").list()) == 2
+
+
+async def reused_ids_in_an_upgrade(side, host):
+    """Below command version 12, the first write wins, and no fingerprint is stored."""
+    host.agents.register(Ledger)
+    await host.agents.start(Ledger, "ledger", on_conflict="use_existing")
+    writes = {
+        **WRITES,
+        "store": lambda side, entry, id_: side.store("s").put("k", entry, request_id=id_),
+        "log": lambda _, entry, id_: host.store("s").events("l").append(entry, request_id=id_),
+    }
+    for name, write in writes.items():
+        id_ = name.replace(" ", "-")
+        assert not any([await is_refused(write, side, number, id_) for number in (1, 2)]), name
+    jobs = host.runtime.group.machine.jobs
+    assert [jobs.row("q", job.id).carried for job in await side.queue("q").list()] == [None, None]
 
 
 async def retried_handlers(side, host):
@@ -241,6 +286,6 @@ async def retried_handlers(side, host):
 
 
 CHECKS = [
-    *(listings, reads_of_transactions, truth_values, comparisons, updates),
+    *(listings, reads_of_transactions, truth_values, comparisons, updates, typed_values),
     *(reused_ids, retried_handlers),
 ]

@@ -5,15 +5,15 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core import pagination, typed
-from quorate.core.group import fingerprints, kv_results, read_modify_write, txn
-from quorate.core.typed import defaults
+from quorate.core.group import fingerprints, idempotency, kv_results, read_modify_write, txn
+from quorate.core.typed import defaults, exact_types
 from tests.hosts import honest_results as checks
 from tests.hosts.agents.runs.hosts import pause
 
 
-def on_host(check):
+def on_host(check, **settings):
     async def main():
-        async with VirtualCluster.local(1) as cluster:
+        async with VirtualCluster.local(1, **settings) as cluster:
             await check(cluster.hosts["a"], cluster.hosts["a"])
 
     run(main())
@@ -22,6 +22,13 @@ def on_host(check):
 @pytest.mark.parametrize("check", checks.CHECKS)
 def test_a_host_gives_honest_results(check):
     on_host(check)
+
+
+def test_a_reused_id_is_not_refused_during_an_upgrade(monkeypatch):
+    on_host(checks.reused_ids_in_an_upgrade, command_version_max=11)
+    monkeypatch.setattr(idempotency, "SAFE_DEFAULTS_VERSION", 11)
+    with pytest.raises(AssertionError):
+        on_host(checks.reused_ids_in_an_upgrade, command_version_max=11)
 
 
 async def first_page(self):
@@ -34,6 +41,10 @@ def forgetful(stored, kind, what):
 
 def by_bytes(key):
     return txn.Subject(key, "value", txn._encoded)
+
+
+def unchecked(kind, _):
+    return bool if kind is checks.Price else None
 
 
 BUGS = {
@@ -50,6 +61,7 @@ BUGS = {
     "stored None": (checks.updates, read_modify_write, "applied", lambda fn, old, *_: fn(old)),
     "lost fields": (checks.updates, typed, "read_for_update", forgetful),
     "shared default": (checks.updates, defaults, "deepcopy", lambda default: default),
+    "omitted default": (checks.typed_values, exact_types, "class_check", unchecked),
     "no digest": (checks.reused_ids, fingerprints, "digest", lambda *_: bytes(8)),
     "ordered digest": (checks.reused_ids, fingerprints.codec, "canonical", lambda data: data),
     "no caller": (checks.retried_handlers, fingerprints, "caller", lambda: b""),

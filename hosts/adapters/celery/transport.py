@@ -242,19 +242,21 @@ class Channel(virtual.Channel):
         delay_s = _delay_s(headers["eta"]) if headers.get("eta") else 0
 
         async def publish() -> None:
-            broker_api.ignore_arguments()  # the delay of a message that is sent again is shorter
             queues = await self._route(exchange, routing_key) if exchange else {routing_key}
             refusals: list[quorate.QuorateError] = []
             for queue in map(link.queue, queues):
                 put = partial(queue.put, value, priority=priority, delay=delay_s, request_id=id_)
                 try:
-                    await (link.persist(put) if len(queues) > 1 else put())
+                    with broker_api.first_write_wins():  # a repeat has a shorter delay
+                        await (link.persist(put) if len(queues) > 1 else put())
                 except (quorate.Overloaded, quorate.UsageError) as error:  # an outage is retried
                     refusals.append(error)
             is_enqueued = len(refusals) < len(queues)
             if exchange and (not queues or (is_enqueued and kind != "direct")):
                 try:
-                    await link.persist(partial(self._broadcast, exchange, routing_key, value, id_))
+                    send = partial(self._broadcast, exchange, routing_key, value, id_)
+                    with broker_api.first_write_wins():
+                        await link.persist(send)
                 except quorate.QuorateError as error:
                     refusals.append(error)
             for error in refusals:

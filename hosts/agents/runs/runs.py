@@ -18,7 +18,7 @@ from quorate.core.group import fingerprints
 from quorate.core.group.guard_and_barrier_rows import check_number
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands, results
-from quorate.core.pagination import LocalPages, Page, Pages, paged
+from quorate.core.pagination import LocalPages, Page, Pages, check_limit, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
@@ -90,11 +90,6 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bo
     check_durable(name, method)
     options, known = split_type_info(options, args, kwargs)
     return _Call(name, method, args, kwargs, options, known, start_child)
-
-
-def _check_limit(limit: object) -> None:
-    if limit is not None and (type(limit) is not int or not 0 < limit <= PAGE_ROWS_MAX):
-        raise UsageError(f"limit= must be an integer from 1 to {PAGE_ROWS_MAX}, not {limit!r:.60}")
 
 
 def check_retention(seconds: float) -> float:
@@ -347,7 +342,7 @@ class Runs(PublicApi):
             UsageError: `limit` is out of range.
             Unavailable: The cluster did not answer in time.
         """
-        _check_limit(limit)
+        check_limit(limit, PAGE_ROWS_MAX)
         return paged(
             lambda at, size: self._read_schedules(at, size, timeout),
             after,
@@ -475,7 +470,7 @@ class Runs(PublicApi):
         )
 
     def _listing(self, query: Query, after: str, limit: int | None) -> Listing:
-        _check_limit(limit)
+        check_limit(limit, PAGE_ROWS_MAX)
         return Listing(self._group, self._index, query.checked(after))
 
     async def _catch_up(self) -> None:
