@@ -97,7 +97,7 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
     The option `timeout` limits all attempts together. Without it, each has the default timeout, so
     any other failure still ends the call. The release of the caller's locks waits for the call.
     """
-    if (fence := current_fence.get()) is not None and not fence.is_begun:
+    if (fence := current_fence.get()) is not None and fence.pinned is None:
         with write_in_flight():
             return await resend(call, *args, **options)
     if (work := call_context.get()) is None:

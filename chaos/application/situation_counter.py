@@ -8,7 +8,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.routine.workload import Ledger
 from quorate.chaos.virtual.threshold_faults import holdings
 from quorate.core.errors import BreakerOpen, LockLost, Overloaded, Stopped, Timeout, Unavailable
-from quorate.core.group.leases import REVOKED, STOPPED, Lease
+from quorate.core.group.leases import REVOKED, STOPPED, STOPPING, Lease
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.model.lifecycle import LifecycleEvent
 
@@ -45,7 +45,8 @@ class SituationCounter:
         world, lost_on = self._world, self._lost_agents
 
         def lost(lease: Lease) -> None:
-            for machine in world.serving() if lease.lost not in (REVOKED, STOPPED) else ():
+            is_given_up = lease.lost in (REVOKED, STOPPING, STOPPED)
+            for machine in () if is_given_up else world.serving():
                 for kind, _, held in holdings(machine.live_host, lease):
                     if held is lease:
                         world.reached(f"a lost {kind}")

@@ -8,7 +8,7 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import HOLDING, LiveTest, live_only, mutant
 from quorate.core.errors import Unavailable
-from quorate.core.group import barriers, lease_keeper, leases
+from quorate.core.group import barriers, claims, lease_keeper, leases
 from quorate.core.group.guard_and_barrier_rows import Row
 from quorate.core.group.guards import guards, ledger, local_quota
 from quorate.core.group.lease_validity import LeaseValidity
@@ -89,6 +89,13 @@ class UncheckedFences(Fences):
         return True
 
 
+def unfenced_at_once(grant: Any, release: Any, end_grant: Any = claims._end_grant) -> Any:  # pyright: ignore[reportPrivateUsage]
+    """A fence ends when its release is sent, before the answer can show a loss."""
+    if grant.state != "lost":
+        grant.state = "released"
+    return end_grant(grant, release)
+
+
 CUTS: dict[str, Any] = {"kinds": ("isolate", "halves")}
 
 
@@ -118,6 +125,7 @@ MUTANTS = (
     mutant("barriers", "party-in-two-rounds", (barriers, "waiting_in", with_those_who_passed)),
     mutant("sharing", "reader-beside-a-writer", (locks, "holding", by_own_slots)),
     mutant("fences", "fence-checked-by-sender", (machine, "Fences", UncheckedFences), world=CUTS),
+    mutant("fences", "fence-ended-early", (claims, "_end_grant", unfenced_at_once)),
     live_only(
         "lease-kept-beyond-its-end",
         (leases, "LeaseValidity", NonExpiringValidity),

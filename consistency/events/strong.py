@@ -25,7 +25,7 @@ from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.store.levels import add_advice
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
-from quorate.core.fence import Fence, current_fence, fenced_by
+from quorate.core.fence import Fence, batch_key, current_fence, fenced_by
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results
@@ -165,9 +165,7 @@ class StrongStrand:
             )
             if batch and (one.alone or is_copy or size_bytes + one.size_bytes > BATCH_BYTES_MAX):
                 break
-            if batch and (one.fence and one.fence.claims) != (
-                batch[0].fence and batch[0].fence.claims
-            ):
+            if batch and batch_key(one.fence) != batch_key(batch[0].fence):
                 break
             batch.append(self._queue.popleft())
             size_bytes += one.size_bytes

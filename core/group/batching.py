@@ -11,7 +11,7 @@ from copy import copy
 from typing import Generic, NamedTuple, TypeVar
 
 from quorate.core.errors import QuorateError
-from quorate.core.fence import Fence, current_fence, write_in_flight
+from quorate.core.fence import Fence, batch_key, current_fence, write_in_flight
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.task_set import TaskSet
 
@@ -72,10 +72,10 @@ class Batcher(Generic[K, T, R]):
         `limit_s` is a timeout or a deadline, whichever `write` expects.
         """
         fence = current_fence.get()
-        if fence is not None and not fence.is_begun:
+        if fence is not None and fence.pinned is None:
             with write_in_flight():
                 return await self.add(key, item, size_bytes, limit_s, options)
-        options = options if fence is None else (options, fence.claims)
+        options = options if fence is None else (options, batch_key(fence))
         future, limits = self._loop.create_future(), self._limits
         batch = self._open.get(key)
         if (

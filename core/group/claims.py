@@ -10,16 +10,15 @@ cancelled when the lease is lost, and its writes are fenced (`core/fence.py`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
-from threading import get_ident
 from types import TracebackType
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
-from quorate.core.errors import Held, LeaseExpired, LockLost, QuorateError, Timeout
-from quorate.core.fence import LOST, Grant, add_grant, remove_grant
+from quorate.core.errors import Held, LeaseExpired, LockLost, OutcomeUnknown, QuorateError, Timeout
+from quorate.core.fence import ENDED, LOST, Grant, add_grant, remove_grant
 from quorate.core.group.cancel_scope import CancelScope
 from quorate.core.group.holders import Holder, holding, in_words
 from quorate.core.group.leases import Lease, Leases
@@ -30,9 +29,10 @@ from quorate.core.machine import argument_checks, commands, locks, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.fences import encode_claim
 from quorate.core.machine.machine import Machine
-from quorate.core.retry import OutcomeTracker, backoff_s
+from quorate.core.retry import OutcomeTracker, Retry, backoff_s
 from quorate.core.tasks import resolve, shield
 
+T = TypeVar("T")
 Release = asyncio.Task[results.Result | None]
 """Ends with the result of a release, or with None if the group has not applied it."""
 WAIT_S = 60.0
@@ -47,6 +47,9 @@ BACKOFF_MAX_S = 2.0
 """The longest wait before a claim tries again to join a full queue."""
 WITHDRAW_WAIT_S = 0.25
 """How long it waits to leave the queue. After that, the outcome of its call is unknown."""
+UNCONFIRMED = "the cluster has not confirmed its release"
+FAILOVER = Retry(on=OutcomeUnknown)
+"""Repeats a step of taking a claim whose answer was lost, as with the host of a client."""
 on_claim = ContextVar[Callable[[str], None] | None]("quorate_on_claim", default=None)
 """Is told of each claim that is attempted in its context, such as "lock 'database'"."""
 
@@ -160,13 +163,15 @@ class Claim:
         """The latest grant."""
         self._drained: asyncio.Future[None] | None = None
         """Resolves when the writes have ended for which the latest release waits."""
-        self._blocks: list[tuple[Grant, CancelScope]] = []
-        """The open blocks. There are several only if one has released the claim early."""
+        self._blocks: list[tuple[object, Grant, CancelScope]] = []
+        """The open blocks with their tasks. There are several only after an early release."""
 
     @property
     def lost(self) -> bool:
         """True unless the lock or leadership is currently held."""
-        return self._lease is None or self._token == 0 or bool(self._lease.lost)
+        if self._lease is None or self._grant is None or self._token == 0:
+            return True
+        return bool(self._lease.lost or self._grant.why_lost)
 
     @property
     def held(self) -> IsHeld:
@@ -203,7 +208,7 @@ class Claim:
         await self._hold()
         assert self._grant is not None
         self._scope.enter()
-        self._blocks.append((self._grant, self._scope))
+        self._blocks.append((asyncio.current_task(), self._grant, self._scope))
         add_grant(self._grant)
 
     async def _hold(self) -> None:
@@ -254,15 +259,15 @@ class Claim:
 
     async def _take(self, outcome: OutcomeTracker) -> None:
         leases = self._claims.leases
-        if self._ttl is None:
-            self._lease = await leases.session()
+        if (ttl := self._ttl) is None:
+            self._lease = await self._repeat(lambda left_s: leases.session(timeout=left_s))
         else:
-            self._lease = await leases.grant(self._ttl)
+            self._lease = await self._repeat(lambda left_s: leases.grant(ttl, timeout=left_s))
         self._claims.by_lease.setdefault(self._lease.id, set()).add(self)
-        refusals = 0
+        acquire, refusals = partial(self._group.propose, self._acquire_command(), 128), 0
         while True:
             try:
-                _, _, answer = await self._group.propose(self._acquire_command(), 128, None)
+                _, _, answer = await self._repeat(acquire)
             except asyncio.CancelledError:  # the timeout; other errors know their outcome
                 outcome.may_be_applied = True
                 raise
@@ -282,6 +287,10 @@ class Claim:
         if not token and self._slots > 1:
             token = await self._wait_behind_sharers(revision)
         self._token = token or await self._wait_in_line()
+
+    def _repeat(self, step: Callable[[float], Awaitable[T]]) -> Awaitable[T]:
+        timeout_s, chance = self._group.seconds(None), self._group.rng.random
+        return FAILOVER.request(step, request_id="", timeout_s=timeout_s, chance=chance)
 
     def _held_by(self, others: list[Holder]) -> Held:
         text = f"{self.kind} {self.name!r} is {in_words(others)}"
@@ -313,14 +322,16 @@ class Claim:
         place = ClaimId(self.kind, self.name, self._lease.id, self._owner)
         token = await self._group.wait_granted(place, self._lease)
         if token is None:
+            why = self._lease.lost or "it expired or was revoked"
             raise LeaseExpired(
-                f"{self.kind} {self.name!r}: the lease ended while waiting in the queue"
+                f"{self.kind} {self.name!r}: the lease ended while waiting in the queue: {why}"
             )
         return token
 
     async def _leave(self, raised: BaseException | None) -> None:
         """Release the claim at the end of the block, and raise `LockLost` if it was lost."""
-        grant, scope = self._blocks.pop(0)
+        own = [at for at, block in enumerate(self._blocks) if block[0] is asyncio.current_task()]
+        _, grant, scope = self._blocks.pop(own[-1] if own else 0)
         remove_grant(grant)
         grant.check_lease()
         try:
@@ -373,17 +384,21 @@ class Claim:
         self._claims.forget(self, lease.id)
         self._end(lease.lost or "it was released")
         leases = self._claims.leases
-        release = partial(leases.drop, lease)
+        if grant is not None:
+            grant.check_lease()
+        # The result of a held claim's release says whether it had been lost, so it must be exact.
+        once = grant is not None and grant.state != "lost"
+        release = partial(leases.drop, lease, once=once)
         if self._ttl is None:
-            release = partial(leases.undoing.soon, self._release_command(lease.id))
-        if grant is None:
-            return release()
-        grant.check_lease()
-        if grant.state == "lost":
+            send = leases.undoing.once if once else leases.undoing.soon
+            release = partial(send, self._release_command(lease.id))
+        if grant is None or not once:
             return release()
         grant.state = "draining"
-        if not grant.writes:
-            return _end_grant(grant, release)
+        if not grant.calls:
+            grant.state = "releasing"
+            if not grant.writes:
+                return _end_grant(grant, release)
         self._drained = self._group.own_loop.create_future()
         return leases.undoing.run(_drain(grant, lease, self._drained, release))
 
@@ -420,35 +435,34 @@ async def _drain(
     grant: Grant, lease: Lease, drained: asyncio.Future[None], release: Callable[[], Release]
 ) -> results.Result | None:
     """Release a claim once its writes have ended, or it is lost."""
-    loop, changed = drained.get_loop(), asyncio.Event()
-    thread = get_ident()
-
-    def wake() -> object:  # a write may end on the loop of another client, in another thread
-        return changed.set() if get_ident() == thread else loop.call_soon_threadsafe(changed.set)
-
-    grant.on_drained = wake
     lease.when_lost(grant.lose)
     try:
-        while grant.writes and grant.state != "lost":
-            await changed.wait()
-            changed.clear()
+        await grant.wait_while(lambda: grant.calls)
+        if grant.state == "draining":
+            grant.state = "releasing"
+        await grant.wait_while(lambda: grant.writes)
+    except asyncio.CancelledError:
+        grant.lose(UNCONFIRMED)
+        raise
     finally:
-        grant.on_drained = None
         lease.no_longer(grant.lose)
         resolve(drained)
     return await _end_grant(grant, release)
 
 
 def _end_grant(grant: Grant, release: Callable[[], Release]) -> Release:
-    """End a fence and start the release, whose result may show that the claim had been revoked."""
+    """Start the release, whose result ends the fence or shows that the claim had been lost."""
 
     def check(task: Release) -> None:
         answer = None if task.cancelled() else task.result()
-        if answer and not results.is_failed(answer) and answer[2:]:
-            grant.lose("its lease was revoked")
+        if answer is None:
+            grant.lose(UNCONFIRMED)
+        elif results.is_failed(answer) or answer[2:] or grant.why_lost:
+            grant.lose(ENDED)
+        else:
+            grant.state = "released"
+            grant.notify()
 
-    if grant.state != "lost":
-        grant.state = "released"
     task = release()
     task.add_done_callback(check)
     return task

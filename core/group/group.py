@@ -200,6 +200,8 @@ class Group:
         seconds = self.timeout_s if timeout is None else self.seconds(timeout)
         if (fence := current_fence.get()) is not None:
             fence = fence.begin(self) if is_fenced(command) else None
+            if fence is not None and fence.releasing is not None:
+                return await self.propose(command, size_bytes, await fence.wait_released(seconds))
         pending = None
         try:
             try:
@@ -215,7 +217,7 @@ class Group:
                 return await fail_soon(self.own_loop.create_future(), refusal)
             applied = await cast("asyncio.Future[Applied]", pending.waiter)
             if fence is not None and applied[2] == results.LOCK_LOST:
-                raise fence.error()
+                raise fence.on_refused()
             return applied
         except asyncio.CancelledError:
             if pending is not None:

@@ -41,6 +41,7 @@ LEASES_PER_MESSAGE_MAX = 1000
 TOGETHER_RATIO = 0.5
 """A keepalive also renews the leases that are due within this fraction of their renewal period."""
 REVOKED: Final = "it was revoked"
+STOPPING: Final = "the host is stopping"
 STOPPED: Final = "the host stopped"
 
 
@@ -323,22 +324,23 @@ class Leases(PublicApi):
         with OutcomeTracker(may_be_applied=True):  # the lease expires without renewals
             await self._group.once.again(attempt, **change)
 
-    def drop(self, lease: Lease) -> asyncio.Task[results.Result | None]:
-        """Revoke a lease in the background, and return the task that does so."""
+    def drop(self, lease: Lease, *, once: bool = False) -> asyncio.Task[results.Result | None]:
+        """Revoke a lease in the background, and return the task. See `BackgroundReleases.once`."""
         self._give_up(lease)
-        return self.undoing.soon(commands.lease_revoke(lease.id))
+        return (self.undoing.once if once else self.undoing.soon)(commands.lease_revoke(lease.id))
 
-    def _give_up(self, lease: Lease) -> None:
+    def _give_up(self, lease: Lease, why: str = REVOKED) -> None:
         """Stop renewing a lease and relying on it, before the group is asked to end it."""
         if (found := self._held.pop(lease.id, None)) is not None:
-            found[1].lost = lease.lost or REVOKED
+            found[1].lost = lease.lost or why
             if lease is self._session:  # its locks and leaderships belong to other callers
                 lease.become_lost()
 
-    async def revoke_session(self, *, timeout: float | None = None) -> None:
+    async def revoke_session(self, why: str = STOPPING, *, timeout: float | None = None) -> None:
         """Release the kept names, and revoke the session lease with everything attached to it."""
         self.keepers.cancel()
         if self._session is not None and not self._session.lost:
+            self._give_up(self._session, why)
             await self.revoke(self._session, timeout=timeout)
 
     def require(self, lease: Lease | int | None) -> int:

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from quorate.core import codec, typed
 from quorate.core.errors import NotCommitted, UsageError
+from quorate.core.fence import unpinned
 from quorate.core.group import large_values
 from quorate.core.group.idempotency import key_of
 from quorate.core.group.namespaces import is_reserved
@@ -197,7 +198,8 @@ def updated(fn: Callable[[Any], Any], stored: Any, kind: Any, what: str) -> Any:
 
 def applied(fn: Callable[[Any], Any], present: Any, kind: Any, what: str) -> Any:
     """Return `fn(present)`. Raises `UsageError` unless that is a value of the type `kind`."""
-    value = fn(present)
+    with unpinned():
+        value = fn(present)
     if hasattr(value, "__await__"):
         value.close()
         raise UsageError(

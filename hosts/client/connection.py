@@ -134,10 +134,12 @@ class ClusterLink:
         fence = current_fence.get()
         if fence is None or not _takes_fence(name, args) or not (fence := fence.begin(self)):
             return await self._call(name, timeout_s, args, changes=True)
+        if fence.releasing is not None:
+            return await self.change(name, await fence.wait_released(timeout_s), *args)
         try:
             return await self._call(name, timeout_s, args, changes=True, fence=fence.claims)
         except LockLost as error:
-            named = fence.error()  # the host does not know why the lock was lost
+            named = fence.on_refused()  # the host does not know why the lock was lost
             named.outcome = error.outcome
             raise named from None
         finally:

@@ -80,7 +80,7 @@ class ClientServices:
         await self.guards.stop(give_up=True)
         await self.owners.leave(GIVE_UP_S)
         with suppress(QuorateError):
-            await self.leases.revoke_session(timeout=GIVE_UP_S)
+            await self.leases.revoke_session("the client is closing", timeout=GIVE_UP_S)
         self.owners.stop()
         await self.owners.wait_stopped()
         acquired = list(self.claims.acquired.values())

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
+from contextvars import Context
 from typing import Any, NamedTuple
 
 from quorate.chaos.virtual.coordination.subject import Callers
@@ -10,6 +12,7 @@ from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import LockLost, QuorateError
+from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
 from quorate.hosts.host import Host
@@ -18,12 +21,13 @@ from quorate.hosts.topics import rows
 NAME = "fenced"
 """The namespace, store, queue and topic of the writes."""
 LOCKS = ("lock", "election")
+WRITE_KINDS = ("put", "update", "store", "job", "publish")
 WRITE_S = 8.0
 """Longer than a lease, so that a write which a fault has delayed arrives after the loss."""
 
 
 class Write(NamedTuple):
-    """A write that began under the grant of a lock with `token`."""
+    """A write under the grant of a lock with `token`."""
 
     kind: str
     lock: str
@@ -32,6 +36,8 @@ class Write(NamedTuple):
 
 class FencesSubject(Callers):
     """Checks that no write is applied after the next grant of its lock, or if it was refused.
+
+    A write that begins after its block has ended is exempt, unless the lock had been revoked.
 
     A token is the revision of its grant, and every write stores its revision under its own key.
     """
@@ -44,6 +50,8 @@ class FencesSubject(Callers):
         self._tokens: dict[str, list[int]] = {lock: [] for lock in LOCKS}
         self._writes: dict[str, Write] = {}
         self._refused: set[str] = set()
+        self._late: set[str] = set()
+        self._revoked: set[int] = set()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def _call(self, host: Host, caller: str) -> None:
@@ -51,17 +59,48 @@ class FencesSubject(Callers):
         options: dict[str, Any] = {"ttl": rng.choice((None, 0.6)), "timeout": 2}
         campaign = host.election(NAME).campaign
         claim: Any = host.lock(NAME, **options) if lock == "lock" else campaign(**options)
+        ended = asyncio.Event()
         async with claim:
             token = claim.token if lock == "lock" else claim.term
             self._tokens[lock].append(token)
-            for _ in range(rng.randint(1, 4)):
-                write = Write(rng.choice(("put", "update", "store", "job", "publish")), lock, token)
-                self._tasks.append(asyncio.create_task(self._write(host, write)))
-                await asyncio.sleep(rng.uniform(0.001, 0.05))
+            try:
+                for _ in range(rng.randint(1, 4)):
+                    write = Write(rng.choice(WRITE_KINDS), lock, token)
+                    self._tasks.append(asyncio.create_task(self._write(host, write, ended)))
+                    await asyncio.sleep(rng.uniform(0.001, 0.05))
+                if rng.random() < 0.2 and not self._calm:
+                    await self._revoke(host, lock, token)
+            finally:
+                ended.set()
 
-    async def _write(self, host: Host, write: Write) -> None:
+    async def _revoke(self, host: Host, lock: str, token: int) -> None:
+        """Revoke the lease of a grant through any host, so that its holder may hear of it late."""
+        state = host.runtime.group.machine
+        record = state.lock(NAME) if lock == "lock" else state.election(NAME)
+        if record is None:
+            return
+        operator = self._rng.choice(list(self.world.running()))
+        answer = asyncio.get_running_loop().create_future()
+
+        async def revoke() -> None:
+            command = commands.lease_revoke(record.lease, by_holder=False)
+            with suppress(QuorateError):
+                answer.set_result(await operator.live_host.runtime.group.propose(command, 16, None))
+
+        Context().run(operator.spawn, revoke())
+        try:
+            await asyncio.wait([answer], timeout=1)
+        finally:
+            if answer.done():
+                self._revoked.add(token)
+
+    async def _write(self, host: Host, write: Write, ended: asyncio.Event) -> None:
         key = f"w{len(self._writes)}"
         self._writes[key] = write
+        if self._rng.random() < 0.3:
+            self._late.add(key)
+            await ended.wait()
+            await asyncio.sleep(self._rng.choice((0, 0.001, 0.1)))
         options: dict[str, Any] = {"timeout": WRITE_S, "retry": self._rng.choice((None, 3))}
         try:
             if write.kind == "put":
@@ -95,7 +134,8 @@ class FencesSubject(Callers):
         findings: list[str] = []
         for key, revision in self._revisions().items():
             write = self._writes[key]
-            if any(write.token < token <= revision for token in self._tokens[write.lock]):
+            is_fenced = key not in self._late or write.token in self._revoked
+            if is_fenced and any(write.token < t <= revision for t in self._tokens[write.lock]):
                 findings.append(f"{write} of a lost lock was applied at revision {revision}")
             if key in self._refused:
                 findings.append(f"{write} raised LockLost, but was applied")

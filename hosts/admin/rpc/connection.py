@@ -203,7 +203,7 @@ class CallHandler:
             grant = Grant(request.fence, "the client's lock", host.runtime.group)
             if request.fence == LOST:
                 grant.lose("the client has reported that")
-            current_fence.set(Fence((grant,), is_begun=True))
+            current_fence.set(Fence((grant,), pinned=(grant,)))
         try:
             carried = codec.loads(request.carried) if request.carried else None
             fingerprints.act_for(carried)

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import suppress
 from contextvars import Context, copy_context
+from itertools import product
 
 import pytest
 
@@ -49,12 +50,12 @@ def writes_of(one):
     return WRITES | HOST_WRITES if isinstance(one, quorate.Host) else WRITES
 
 
-async def revoke(host, name="l"):
+async def revoke(host, name="l", *, by_holder=False):
     """Revoke the lease of a lock's or an election's holder, as an operator does."""
     group = host.runtime.group
     machine = await group.read_point("linearizable", None)
     lease = (machine.lock(name) or machine.election(name)).lease
-    await group.propose(commands.lease_revoke(lease, by_holder=False), 16, None)
+    await group.propose(commands.lease_revoke(lease, by_holder=by_holder), 16, None)
 
 
 def deafen(one):
@@ -96,7 +97,7 @@ async def the_cluster_refuses_every_write(one, host, *, is_campaign=False):
                 if "an id" in name:  # a repeat has its first result
                     await write(one, name)
             assert await stored(host) == before
-            assert not claim.lost
+            assert not claim.lost  # the refusals do not say which of the locks is lost
     await one.kv.put("put with an id!", 2, request_id="put with an id!")
     assert await one.kv.get("put with an id!") == 2
 
@@ -152,6 +153,64 @@ async def a_release_waits_for_writes_and_ends_the_fence(one, host):
             assert writing.done(), (name, leave)
             await writing
             await asyncio.create_task(one.kv.put("later", 1), context=context)
+
+
+async def a_write_during_a_release_waits_for_its_answer(one, host):
+    async def later(write, name, ended):
+        await ended.wait()
+        await write(one, name)
+
+    deafen(one)
+    for ttl, end in product((60, None), ("release", "revocation", "expiry")):
+        ended, error = asyncio.Event(), None
+        try:
+            async with one.lock("l", ttl=ttl):
+                writes = [later(write, name, ended) for name, write in writes_of(one).items()]
+                tasks = [asyncio.create_task(write) for write in writes]
+                if end != "release":
+                    await revoke(host, by_holder=end == "expiry")
+                before = await stored(host)
+                ended.set()
+        except LockLost as lost:
+            error = lost
+        ends = await asyncio.gather(*tasks, return_exceptions=True)
+        if end == "release":
+            assert not any([error, *ends])
+            await one.kv.delete("cas")
+            await one.store("s").delete("store cas")
+        else:
+            assert error and await stored(host) == before, (ttl, end)
+            one.leases.lose_all("of a test")
+
+
+async def a_refused_write_shows_that_the_lock_is_lost(one, host):
+    deafen(one)
+    with pytest.raises(LockLost):
+        async with one.lock("l", ttl=60) as lock:
+            await revoke(host)
+            for name, write in ({"put": WRITES["put"]} | WEAK_WRITES).items():
+                with pytest.raises(LockLost):
+                    await write(one, name)
+            assert lock.lost
+
+
+async def a_task_of_an_update_function_outlives_a_release(one, host):
+    async def later():
+        await ended.wait()
+        await one.kv.put("later", 1)
+
+    def start(_):
+        tasks.append(asyncio.create_task(later()))
+        return 1
+
+    ended, tasks = asyncio.Event(), []
+    async with one.lock("l"):
+        await asyncio.gather(*(one.kv.update("k", start) for _ in range(3)))
+        if one is host:
+            for level in ("strong", "eventual"):
+                await one.store("s").update(level, start, consistency=level)
+    ended.set()
+    await asyncio.gather(*tasks)
 
 
 async def held_is_a_condition(one, host):
@@ -230,6 +289,9 @@ SCENARIOS = [
     a_lost_lock_fences_the_tasks_that_outlive_it,
     each_call_of_a_batch_has_its_own_fence,
     a_release_waits_for_writes_and_ends_the_fence,
+    a_write_during_a_release_waits_for_its_answer,
+    a_refused_write_shows_that_the_lock_is_lost,
+    a_task_of_an_update_function_outlives_a_release,
     held_is_a_condition,
     a_revoked_lock_waits_for_its_holder,
     only_a_free_lock_is_taken_without_waiting,

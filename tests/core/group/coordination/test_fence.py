@@ -1,6 +1,7 @@
 """The cluster checks the lock of each write inside a block. Clients: `tests/hosts/client`."""
 
 import asyncio
+from contextlib import nullcontext
 from contextvars import copy_context
 from random import Random
 
@@ -12,7 +13,7 @@ from quorate.chaos.mutants.coordination import UncheckedFences
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import fence
 from quorate.core.group import claims
-from quorate.core.machine import machine
+from quorate.core.machine import machine, request_ids
 from quorate.core.version import COMMAND_VERSION_MIN
 from tests.amounts import SOAK
 from tests.async_tests import run_test
@@ -142,6 +143,70 @@ async def test_a_task_group_whose_writes_are_refused_ends_with_lock_lost():
                     tasks.create_task(host.kv.put(key, 1))
 
 
+async def test_a_handle_that_is_entered_again_releases_at_the_end_of_the_inner_block():
+    async with hosts() as cluster, cluster.hosts["a"].lock("l") as lock:
+        await lock.release()
+        async with lock:
+            pass
+        assert await lock.holders() == []
+
+
+@pytest.mark.parametrize("ttl", [None, 60])
+@pytest.mark.parametrize("is_revoked", [False, True])
+async def test_a_resent_release_has_its_first_result(monkeypatch, ttl, is_revoked):
+    async def lose_the_answer(*args):
+        monkeypatch.undo()
+        await host.runtime.group.propose(*args)
+        raise quorate.OutcomeUnknown("of a test")
+
+    async with hosts() as cluster:
+        deafen(host := cluster.hosts["a"])
+        with pytest.raises(LockLost) if is_revoked else nullcontext():
+            async with host.lock("l", ttl=ttl):
+                context = copy_context()
+                if is_revoked:
+                    await revoke(host)
+                monkeypatch.setattr(host.runtime.group, "propose", lose_the_answer)
+        with pytest.raises(LockLost) if is_revoked else nullcontext():
+            await asyncio.create_task(host.kv.put("k", 1), context=context)
+
+
+async def test_a_write_waits_for_a_release_only_until_its_deadline():
+    async with hosts(3) as cluster:
+        host = cluster.hosts["a"]
+        async with host.lock("l"):
+            context = copy_context()
+            await cluster.kill("b")
+            await cluster.kill("c")
+        began = now()
+        with pytest.raises(quorate.Timeout, match="release of lock 'l'"):
+            await asyncio.create_task(host.kv.put("k", 1, timeout=1), context=context)
+        assert now() - began < 1.1
+
+
+async def test_a_lock_is_released_when_request_ids_have_run_out(monkeypatch):
+    monkeypatch.setattr(request_ids, "REQUESTS_BYTES_MAX", 0)
+    async with hosts() as cluster:
+        async with cluster.hosts["a"].lock("l") as lock:
+            pass
+        assert await lock.holders() == []
+
+
+async def test_holders_and_waiters_learn_that_their_host_is_stopping():
+    async def hold():
+        async with host.lock("l"):
+            await asyncio.Event().wait()
+
+    async with hosts() as cluster:
+        host = cluster.hosts["a"]
+        tasks = [asyncio.create_task(hold()) for _ in range(2)]
+        await pause(1)
+        await host.stop()
+        errors = await asyncio.gather(*tasks, return_exceptions=True)
+        assert {type(error) for error in errors} == {LockLost, quorate.LeaseExpired}
+        assert all("the host is stopping" in str(error) for error in errors)
+
+
 # --- agents ---------------------------------------------------------------------------------------
 
 
@@ -199,12 +264,13 @@ async def test_at_the_previous_command_version_only_the_sender_checks():
         assert host.runtime.group.machine.command_version == COMMAND_VERSION_MIN
         await scenarios.a_lost_lock_fences_the_tasks_that_outlive_it(host, host)
         deafen(host)
-        async with host.lock("l", ttl=60) as lock:
-            await revoke(host)
-            await host.lock("l", timeout=0).acquire()
-            for name, write in scenarios.writes_of(host).items():
-                await write(host, name)
-            assert (await host.kv.txn(If(lock.held), Then())).succeeded
+        with pytest.raises(LockLost, match=r"revoked$"):  # the release finds it gone
+            async with host.lock("l", ttl=60) as lock:
+                await revoke(host)
+                await host.lock("l", timeout=0).acquire()
+                for name, write in scenarios.writes_of(host).items():
+                    await write(host, name)
+                assert (await host.kv.txn(If(lock.held), Then())).succeeded
         assert not (await host.kv.txn(If(lock.held), Then())).succeeded
 
 
@@ -253,6 +319,7 @@ async def test_a_program_on_a_healthy_cluster_never_loses_a_lock(seed):
 
 def test_a_release_that_waits_for_no_write_is_found(monkeypatch):
     async def release_at_once(grant, lease, drained, release):
+        grant.state = "releasing"
         return await claims._end_grant(grant, release)
 
     monkeypatch.setattr(claims, "_drain", release_at_once)
