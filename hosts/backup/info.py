@@ -26,7 +26,7 @@ class BackupInfo:
     records: int
     """The number of records of the group's state, such as keys, names, agents and leases."""
     stores: Mapping[str, int] = field(default_factory=dict[str, int])
-    """The number of keys in each store, including tombstones."""
+    """The number of strong keys in each store, plus its weak keys and their tombstones."""
     conflicts: int = 0
     missing: tuple[str, ...] = ()
     """Members that one of the copied hosts could not reach.

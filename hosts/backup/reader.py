@@ -7,6 +7,7 @@ complete backup.
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, Final, cast
@@ -15,7 +16,8 @@ from quorate.consistency.replica.import_export import carried_conflict, carried_
 from quorate.consistency.ring.placement import bucket_of, point
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.machine.commands import COMMAND_VERSION
-from quorate.core.machine.store import TABLES
+from quorate.core.machine.store import KV, TABLES
+from quorate.core.machine.write_batch import STORE_PREFIX
 from quorate.hosts.backup.format import Part, damaged, parts_of
 from quorate.hosts.backup.info import BackupInfo, made_at
 from quorate.hosts.settings.value_checks import checked_path
@@ -41,6 +43,8 @@ class BackupFile:
         """The "end" part, with `applied` ({actor: sequence}) and `actors` ({actor: host})."""
         self.info: BackupInfo | None = None
         self._stores: dict[str, int] = {}
+        self._strong_keys = Counter[bytes]()
+        """By namespace."""
         self._counts = dict.fromkeys(COUNTED.values(), 0)
         self._last: tuple[Any, ...] = ()
         """The sort key of the previous row."""
@@ -100,7 +104,7 @@ class BackupFile:
         elif kind == "store":
             if part[1] in self._stores or type(part[2]["replicas"]) is not int:
                 raise ValueError(f"store {part[1]!r} begins twice, or without its replicas")
-            self._stores[part[1]] = 0
+            self._stores[part[1]] = self._strong_keys[(STORE_PREFIX + part[1]).encode()]
             self._last = ()
             return part
         else:
@@ -123,6 +127,8 @@ class BackupFile:
             for key, value in rows:
                 self._comes_after((TABLES.index(of), bytes(key)))
                 bytes(value)
+            if of == KV:
+                self._strong_keys.update(bytes(key).partition(b"\0")[0] for key, _ in rows)
             return [kind, of, rows]
         if not self._stores or of != next(reversed(self._stores)):
             raise ValueError(f"keys of store {of!r} appear outside that store's section")

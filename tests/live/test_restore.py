@@ -35,7 +35,7 @@ SHOP = "tests.live.shop"
 """The program of these hosts."""
 COUNTER = "counter:1"
 WRITERS = 8
-PLACES = ("/v1/kv/load/{}", "/v1/stores/carts/keys/{}")
+PLACES = ("/v1/kv/load/{}", "/v1/stores/carts/keys/{}", "/v1/stores/carts/keys/{}?wait_for=1")
 
 
 class Load:
@@ -106,7 +106,7 @@ async def counted(admin: str) -> int:
 
 async def values(admin: str, paths: list[str]) -> list[object]:
     async with AdminClient(admin, None, 10) as client:
-        return [(await client.ask("GET", path))["value"] for path in paths]
+        return [(await client.ask("GET", path.partition("?")[0]))["value"] for path in paths]
 
 
 def test_a_second_cluster_has_all_that_was_acknowledged_before_the_backup(tmp_path: Path) -> None:
@@ -123,7 +123,7 @@ def test_a_second_cluster_has_all_that_was_acknowledged_before_the_backup(tmp_pa
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
         assert sorted(path.name for path in tmp_path.iterdir()) == ["all.backup", "old"]
         checked = answer("restore", str(file), "--check")
-        assert checked["stores"]["carts"] > 50
+        assert checked["stores"]["carts"] >= sum("carts" in path for path, _ in load.acked[:before])
 
         new = tmp_path / "new"
         folders = [str(new / name) for name in ("a", "b", "d")]

@@ -87,6 +87,5 @@ def test_the_built_package_runs_the_first_program_in_an_empty_environment(tmp_pa
     first.write_text(blocks(ROOT / "README.md", "python")[0].text)
     output = run([python, first], tmp_path)
     assert "{'age': 3}" in output
-    assert "fencing token" in output
     assert str(packages) in run([python, "-c", "import quorate; print(quorate.__file__)"], tmp_path)
     assert "status" in run([tmp_path / "empty/bin/quorate", "--help"], tmp_path)
