@@ -160,6 +160,7 @@ SHELLS: dict[str, str] = {
     "core/clock.py": "the one place that reads the clocks and seeds a generator",
     "core/platform.py": "what differs between operating systems",
     "core/tasks.py": "futures that outlive a cancelled caller",
+    "core/fence.py": "writes and releases wait for each other, also across threads",
     "core/time_slicing.py": "yields to the event loop",
     "core/group/batching.py": _CALLERS,
     "core/group/fingerprints.py": "numbers the attempts of each event loop",
