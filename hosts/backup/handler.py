@@ -23,6 +23,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from quorate.consistency.replica.import_export import CopiedStates, Piece
+from quorate.consistency.store.session_repair import probe
 from quorate.core import codec
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import (
@@ -158,12 +159,12 @@ class BackupHandler:
             others = [peer for peer in replica.others() if host.mesh.is_up(peer)]
             return replica.freshness.fresh_at(others) >= began
 
-        replica.probe()
-        if not await plane.notification.until(have_all, began + seconds):
-            raise StaleReplica(
-                f"host {host.host_id!r} did not catch up with the other hosts in time: retry when "
-                "replication has caught up; nothing was written"
-            )
+        while not have_all():  # a peer that is not connected yet misses the first probe
+            if not await probe(plane, began, began + seconds):
+                raise StaleReplica(
+                    f"host {host.host_id!r} did not catch up with the other hosts in time: retry "
+                    "when replication has caught up; nothing was written"
+                )
         return [peer for peer in replica.others() if replica.freshness.fresh_at([peer]) < began]
 
     async def _copy(self, args: list[Any]) -> list[str]:
