@@ -12,8 +12,8 @@ from quorate.hosts.host import Host
 from quorate.hosts.testing.cluster import Cluster
 
 WRITERS = (1, 64, 1024)
-ROUNDS = 21
-BURST_S = 0.1
+ROUNDS = 31
+BURST_S = 0.4
 
 
 async def _rate(put: Callable[[str, bytes], Awaitable[object]], writers: int, prefix: str) -> float:

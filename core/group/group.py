@@ -215,7 +215,8 @@ class Group:
                     return await fail_soon(self.own_loop.create_future(), fence.error())
             except Overloaded as refusal:
                 return await fail_soon(self.own_loop.create_future(), refusal)
-            applied = await cast("asyncio.Future[Applied]", pending.waiter)
+            waiter: Any = pending.waiter
+            applied: Applied = await waiter
             if fence is not None and applied[2] == results.LOCK_LOST:
                 raise fence.on_refused()
             return applied
