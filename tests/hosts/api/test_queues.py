@@ -79,5 +79,9 @@ async def test_a_put_with_a_known_id_answers_with_the_stored_job(host, session, 
     await (await anext(host.queue("q").take())).done("result")
     job = (await answer("put q 1 --request-id r:0"))["existing"]
     assert (job["status"], job["value"]) == ("done", "result")
-    many = await answer("put-many q 3 4 --request-id r")
-    assert many == {"ids": ["r:0", "r:1"], "existing": [job]}
+    assert await command(host.admin_address, "queue put-many q 3 4 --request-id r") == 2
+    assert "already used with other arguments" in capsys.readouterr().err
+    assert await answer("put-many q 3 4 --request-id s") == {"ids": ["s:0", "s:1"]}
+    await (await anext(host.queue("q").take())).done("result")
+    many = await answer("put-many q 3 4 --request-id s")
+    assert [(job["id"], job["status"]) for job in many["existing"]] == [("s:0", "done")]

@@ -10,6 +10,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import codec
 from quorate.core.machine.jobs import job_commands
+from quorate.core.version import COMMAND_VERSION
 from quorate.hosts.admin.rpc import queues as handlers
 from quorate.hosts.admin.rpc.call import checked
 from quorate.hosts.api import queues as http
@@ -51,6 +52,7 @@ class Link(Mock):
         self.sent = codec.loads(codec.dumps(args))
         handler, call = getattr(handlers, name.removeprefix("jobs.")), Mock()
         call.host.runtime.queues = self.jobs
+        call.host.runtime.group.machine.command_version = COMMAND_VERSION
         return await handler(call, *checked(handler, self.sent, name))
 
 
