@@ -215,11 +215,10 @@ class Group:
                     return await fail_soon(self.own_loop.create_future(), fence.error())
             except Overloaded as refusal:
                 return await fail_soon(self.own_loop.create_future(), refusal)
-            waiter: Any = pending.waiter
-            applied: Applied = await waiter
+            applied: Applied = await pending.waiter  # pyright: ignore[reportGeneralTypeIssues, reportUnknownVariableType]
             if fence is not None and applied[2] == results.LOCK_LOST:
                 raise fence.on_refused()
-            return applied
+            return applied  # pyright: ignore[reportUnknownVariableType]
         except asyncio.CancelledError:
             if pending is not None:
                 self.submitter.abandon(pending)
