@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-import inspect
 from collections.abc import Collection
+from functools import lru_cache
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
@@ -24,6 +24,7 @@ from quorate.core.group import fingerprints
 from quorate.core.group.request_id_release import Forget
 from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
@@ -47,6 +48,7 @@ ANSWER_BYTES_MAX: Final = 1 << 20
 PAGE_ROWS: Final = 64
 PAUSE_S: Final = 0.01
 CALL_S: Final = 5.0
+_signature: Final = lru_cache(maxsize=4096)(call_signature)
 
 
 class Answer(NamedTuple):
@@ -65,7 +67,7 @@ def call_fingerprint(group: Group, agent: str, message: Message, method: Method)
     try:
         body = message.body or encode_call(message.args, message.kwargs, method.name)
         args, kwargs = decode_call(body)
-        named = inspect.signature(method.function).bind(None, *args, **kwargs).arguments
+        named = _signature(method.function).bind(None, *args, **kwargs).arguments
         intent = codec.canonical(codec.encode_value(named))
     except (TypeError, UsageError):  # the call itself reports invalid arguments
         return b""
