@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from quorate.consistency.replica.states import GROUP, RegisterEntry, RegisterState, Vector, joined
+from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.owner_choice import first_answer
 from quorate.consistency.store.rpc import NO_PAST, StoreRpc
@@ -69,10 +70,8 @@ async def owner_view(
         if is_sure or not is_required or not plane.has_weak_writes(core.name):
             return view
         is_first = False
-        await plane.notification.wait(min(until, plane.clock.monotonic() + ASK_AGAIN_S))
-        plane.check()
-        if not plane.left(until):
-            raise unreachable_error(core.what(key), core.absent_holders(key) or core.homes(key))
+        hosts = core.absent_holders(key) or core.homes(key)
+        await wait_for_owners(plane, until, core.what(key), hosts)
 
 
 async def _ask_owner(
@@ -115,13 +114,22 @@ async def _ask_owner(
     return view if view.stamp >= own.stamp else own, True
 
 
-def unreachable_error(what: str, hosts: Iterable[str]) -> StaleReplica:
-    """Return the error of a strong call that cannot see the weak writes of `hosts`."""
-    return StaleReplica(
-        f"{what}: the store has had writes that are not strong, and the hosts that keep them "
-        f"({', '.join(hosts)}) did not answer before the deadline; nothing was changed. Start "
-        "them, or remove them from the cluster if they are lost"
-    )
+async def wait_for_owners(
+    plane: StoreContext, until: float, what: str, hosts: Iterable[str]
+) -> None:
+    """Pause a strong call that cannot see the weak writes of `hosts`, before it asks them again.
+
+    Raises:
+        StaleReplica: The deadline has passed.
+    """
+    await plane.notification.wait(min(until, plane.clock.monotonic() + ASK_AGAIN_S))
+    plane.check()
+    if not plane.left(until):
+        raise StaleReplica(
+            f"{what}: the store has had writes that are not strong, and the hosts that keep them "
+            f"({', '.join(hosts)}) did not answer before the deadline; nothing was changed. Start "
+            "them, or remove them from the cluster if they are lost"
+        )
 
 
 def _session_error(core: Keyspace, key: str) -> StaleReplica:

@@ -10,7 +10,7 @@ import heapq
 from collections.abc import Callable
 from contextlib import suppress
 
-from quorate.consistency.store.adoption import ASK_AGAIN_S, is_weak, unreachable_error
+from quorate.consistency.store.adoption import is_weak, wait_for_owners
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import KEYS, StoreRpc
 from quorate.consistency.store.tokens import Past
@@ -100,10 +100,7 @@ class Listing:
             if not is_strong or len(silent) < core.definition.replicas:
                 return list(pages.values())
             never_answered -= pages.keys()
-            await plane.notification.wait(min(until, plane.clock.monotonic() + ASK_AGAIN_S))
-            plane.check()
-            if not plane.left(until):
-                raise unreachable_error(f"{core.called}s", sorted(never_answered) or silent)
+            await wait_for_owners(plane, until, f"{core.called}s", sorted(never_answered) or silent)
 
     async def _settle(self, key: str, exists_here: bool, until: float) -> bool:
         """Decide on a key about which this host and others disagree.

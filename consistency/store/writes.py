@@ -46,16 +46,15 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.group import read_modify_write
 from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.fingerprints import reuse_error
 from quorate.core.group.loop_guard import fail_soon
+from quorate.core.group.read_modify_write import modified
 from quorate.core.machine.commands import put_stamped
 from quorate.core.machine.request_ids import is_repeat
 from quorate.core.machine.results import FAILED
 from quorate.core.machine.write_batch import STORE_PREFIX
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.core.typed.defaults import own_copy
 
 # --------------------------------------------------------------------------------------------------
 # Delays the first updates after a restart briefly, so that the host can keep its actor.
@@ -260,10 +259,7 @@ class Writes:
             )
         core = self._core
         if wanted.level == "strong":
-
-            def change(value: bytes | None) -> bytes:
-                return _modified(function, default, value, core.what(key))
-
+            change = partial(modified, function, default, None, core.what(key))
             try_strong = partial(self._group.update, key, change)
             return await self._strong(key, wanted, try_strong, None, (function, default))
         return await self._update_locally(key, function, default, wanted)
@@ -296,7 +292,7 @@ class Writes:
                 f"{core.what(key)}: {view.conflict}; read them with siblings() and put one value",
                 [codec.show_value(value, core.what(key)) for value in view.siblings],
             )
-        value = _modified(function, default, view.value, core.what(key))
+        value = modified(function, default, None, core.what(key), view.value)
         return await self.make_here(key, self._putting(key, value), wanted)
 
     # --- the strong level -------------------------------------------------------------------------
@@ -523,9 +519,3 @@ class Writes:
 
 def _is_delete(call: list[Any]) -> bool:
     return call[1] is None if call[0] == "put" else call[2] == "reset"
-
-
-def _modified(function: Function, default: Any, stored: bytes | None, what: str) -> bytes:
-    """Apply a user's function to an encoded value, or to `default`, and encode its result."""
-    present = own_copy(default) if stored is None else codec.read_value(stored, what)
-    return codec.encode_value(read_modify_write.applied(function, present, None, what))

@@ -443,7 +443,7 @@ class KV:
         kind = typed.check_type(type)
 
         def modify(data: bytes | None) -> bytes:
-            return comparable(modified(fn, default, kind, key, data))
+            return comparable(modified(fn, default, kind, f"key {key!r}", data))
 
         done = await shared_updates.update(self._group, target, modify, timeout, request_id, retry)
         return Receipt(*done[:3])
@@ -484,7 +484,7 @@ class KV:
                 )
             return number + by
 
-        target, modify = self._target(key, ttl), partial(modified, add, 0, None, key)
+        target, modify = self._target(key, ttl), partial(modified, add, 0, None, f"key {key!r}")
         done = await change(self._group, target, modify, timeout, request_id, retry, by)
         return int(done.value)
 

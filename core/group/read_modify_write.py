@@ -176,13 +176,12 @@ def comparable(part: Any) -> Any:
 
 
 def modified(
-    fn: Callable[[Any], Any], default: Any, kind: Any, key: str, data: bytes | None
+    fn: Callable[[Any], Any], default: Any, kind: Any, what: str, data: bytes | None
 ) -> bytes:
     """Apply a user's function to an encoded value, or to `default`, and encode its result."""
     if data is None:
-        return codec.encode_value(applied(fn, own_copy(default), kind, f"key {key!r}"))
-    stored = codec.read_value(data, "key", key)
-    return codec.encode_value(updated(fn, stored, kind, f"key {key!r}"))
+        return codec.encode_value(applied(fn, own_copy(default), kind, what))
+    return codec.encode_value(updated(fn, codec.read_value(data, what), kind, what))
 
 
 def updated(fn: Callable[[Any], Any], stored: Any, kind: Any, what: str) -> Any:
