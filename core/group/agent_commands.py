@@ -21,12 +21,15 @@ from quorate.core.machine.agents import agent_commands as commands
 from quorate.core.machine.agents.agent_commands import Mark, Mode, Write
 from quorate.core.machine.commands import Policy, with_uploads
 from quorate.core.machine.records import AgentRecord
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 _WHY_FENCED: Final = {
     "stale_epoch": "it has another epoch now",
     "lease_expired": "its host's lease has ended, or it is not placed on any host",
     "not_found": "it no longer exists",
 }
+INLINE_WRITES_BYTES_MAX = 1280 * 1024
+"""The writes of a larger commit are uploaded in chunks, so that other commands can pass them."""
 WRITE_OVERHEAD_BYTES: Final = 24
 
 Once = tuple[str, str, list[Any] | None]
@@ -40,7 +43,7 @@ class CommitResult(NamedTuple):
     index: int  # type: ignore[assignment]  # pyright: ignore[reportIncompatibleMethodOverride]
     revision: int
     written: list[tuple[int, int]]
-    """(version, stamp) of each write."""
+    """(version, stamp) of each write. See `REPORTED_WRITES_MAX` for a large commit."""
 
 
 class Bindings:
@@ -183,13 +186,22 @@ class Bindings:
         Raises `Fenced` if the epoch is outdated or its lease has ended, `Refused` for a reminder
         that has already fired, or `LimitExceeded` for too many reminders.
         """
-        size_bytes = len(name) + WRITE_OVERHEAD_BYTES * (len(writes) + len(marks))
+        size_bytes = WRITE_OVERHEAD_BYTES * len(writes)
         for ns, key, value, _ in writes:
             size_bytes += len(ns) + len(key) + (0 if value is None else len(value))
+        group, sent = self._group, writes
+        if (
+            size_bytes > INLINE_WRITES_BYTES_MAX
+            and group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        ):
+            left = group.large.countdown(timeout)
+            sent = await group.large.upload(codec.dumps(writes), left())
+            uploads, size_bytes, timeout = (*uploads, sent), len(sent), left()
+        size_bytes += len(name) + WRITE_OVERHEAD_BYTES * len(marks)
         for mark in marks:
             if len(mark) == 5:
                 size_bytes += len(mark[1]) + len(mark[4])
-        command = commands.agent_commit(name, epoch, writes, marks)
+        command = commands.agent_commit(name, epoch, sent, marks)
         if uploads:
             command = with_uploads(uploads, command)
             size_bytes += sum(map(len, uploads))

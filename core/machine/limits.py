@@ -73,9 +73,9 @@ notifications. One command visits them all when the agent stops.
 AGENT_REMINDERS_MAX: Final = 1024
 REMINDER_ID_BYTES_MAX: Final = 256
 REMINDER_BYTES_MAX: Final = 16 * 1024
-AGENT_WRITES_MAX: Final = 128
+AGENT_WRITES_MAX: Final = 32_768
 AGENT_MARKS_MAX: Final = 256
-"""The writes and marks of one commit."""
+"""The writes and marks of one commit. Before command version 12, hosts send at most 128 writes."""
 REASON_BYTES_MAX: Final = 1024
 REASON_CHARS_MAX: Final = 512
 """Longer stop reasons that the state machine composes are truncated."""

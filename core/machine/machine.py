@@ -154,7 +154,7 @@ class Machine(MachineReads):
         self._agents = AgentBindings(fx, hung, rows, owners, deaths)
         self.tombstones = Tombstones(fx, self._kv, lambda: self.command_version)
         self._stamped = TimestampedRecords(fx, self._kv, self.tombstones)
-        self._agent_commit = AgentCommit(fx, hung, rows, self._stamped)
+        self._agent_commit = AgentCommit(fx, hung, rows, self._stamped, self.large_value)
 
     def _handler_table(self) -> dict[int, Callable[[list[Any]], Result]]:
         return {

@@ -43,7 +43,8 @@ def adds_data(group: Group, command: Sequence[Any]) -> bool:
             return True
         return any(adds_data(group, step) and step[1] not in replaced for step in steps)
     if op == ops.AGENT_COMMIT:  # the turn has been charged for the growth of its state
-        rows = (write[:3] for write in command[3] if not _is_agent_state(write[0]))
+        writes = () if type(command[3]) is bytes else command[3]  # their upload was charged
+        rows = (write[:3] for write in writes if not _is_agent_state(write[0]))
         return any(_is_data(group, *row) for row in rows) or _has_large_value(command[4])
     if op in (ops.PUT, ops.PUT_STAMPED, ops.COMPARE_AND_SET):
         return _is_data(group, *command[1:4])

@@ -82,6 +82,7 @@ class Message:
         "future",
         "hops",
         "id",
+        "is_stored",
         "kind",
         "kwargs",
         "level",
@@ -132,6 +133,8 @@ class Message:
         """The number under which `origin` waits for the answer."""
         self.came_at = 0.0
         """When it reached the mailbox (monotonic)."""
+        self.is_stored = False
+        """Whether it is the work of a stored tell, which is delivered again if its commit fails."""
         self.overflows = False
         """Whether it found the mailbox full, and was allowed to wait nevertheless."""
         self.notice: tuple[object, dict[Any, None]] | None = None

@@ -269,8 +269,8 @@ class Publisher:
         if holder.degraded:
             raise NoQuorum(f"agent {holder.name!r}: without a majority a turn cannot publish")
         buffer = holder.state.begin(turn)
-        data = row._replace(slot=len(buffer.rows)).encode()
-        buffer.tell(rows.key_of(rows.MESSAGE, row.topic, row.id), data, rows.NAMESPACE)
+        key = rows.key_of(rows.MESSAGE, row.topic, row.id)
+        buffer.publish(key, lambda slot: row._replace(slot=slot).encode(), rows.NAMESPACE)
         return buffer.receipt
 
     async def _here(self, row: Stored, request: UpdateRequest) -> Receipt:

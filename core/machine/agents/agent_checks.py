@@ -10,6 +10,7 @@ from quorate.core.machine import limits, ops
 from quorate.core.machine.agents.agent_rows import ORPHANS
 from quorate.core.machine.agents.ownership import AGENT_PREFIX, LEASE_PREFIX
 from quorate.core.machine.argument_checks import integer, name, namespace, octets, text
+from quorate.core.machine.large_values import is_reference
 
 START_POLICIES: Final = ("fail", "use_existing", "replace")
 BIND_MODES: Final = ("move", "take")
@@ -107,6 +108,15 @@ def _commit(command: Sequence[Any]) -> None:
     if type(name_) is not str or not name_.isascii() or not 0 < len(name_) <= _KEY_BYTES_MAX:
         name(name_)
     integer("epoch", epoch, 1)
+    if type(writes) is not bytes or not is_reference(writes):
+        check_writes(writes)
+    rows("marks", marks, limits.AGENT_MARKS_MAX)
+    for mark in marks:
+        _mark(mark)
+
+
+def check_writes(writes: Any) -> None:
+    """Raise `UsageError`, `TypeError` or `ValueError` unless these are the writes of a commit."""
     rows("writes", writes, limits.AGENT_WRITES_MAX)
     known: set[str] = set()
     for ns, key, value, stamp in writes:
@@ -119,9 +129,6 @@ def _commit(command: Sequence[Any]) -> None:
             octets("value", value, _VALUE_BYTES_MAX)
         if type(stamp) is not int or not 0 <= stamp <= _STAMPS_MAX:
             integer("stamp", stamp, 0, _STAMPS_MAX)
-    rows("marks", marks, limits.AGENT_MARKS_MAX)
-    for mark in marks:
-        _mark(mark)
 
 
 def _mark(mark: Any) -> None:

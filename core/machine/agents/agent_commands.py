@@ -70,9 +70,12 @@ def agent_update(
 
 
 def agent_commit(
-    name: str, epoch: int, writes: Sequence[Write] = (), marks: Sequence[Mark] = ()
+    name: str, epoch: int, writes: Sequence[Write] | bytes = (), marks: Sequence[Mark] = ()
 ) -> Command:
-    """Apply the writes and marks atomically, if the epoch is current and its lease is valid."""
+    """Apply the writes and marks atomically, if the epoch is current and its lease is valid.
+
+    From command version 12, `writes` may be the reference to an upload of their encoded list.
+    """
     return (ops.AGENT_COMMIT, name, epoch, writes, marks)
 
 

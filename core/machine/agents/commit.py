@@ -10,9 +10,12 @@ Invariants:
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
+from quorate.core.errors import UsageError
+from quorate.core.machine.agents.agent_checks import check_writes
 from quorate.core.machine.agents.agent_rows import DOWN, REMINDER, AgentRows, number
 from quorate.core.machine.agents.bindings import placed
 from quorate.core.machine.lease_attachments import Attachments
@@ -20,6 +23,7 @@ from quorate.core.machine.limits import AGENT_REMINDERS_MAX
 from quorate.core.machine.records import Reminder
 from quorate.core.machine.results import (
     LEASE_EXPIRED,
+    MALFORMED,
     NOT_FOUND,
     REMINDERS_FULL,
     Result,
@@ -27,6 +31,9 @@ from quorate.core.machine.results import (
 )
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.core.machine.write_batch import AGENT_MESSAGES, WriteBatch
+
+REPORTED_WRITES_MAX: Final = 127
+"""A result has at most 255 items. A larger commit reports its first version and highest stamp."""
 
 
 class _Marks(NamedTuple):
@@ -43,11 +50,17 @@ class _Marks(NamedTuple):
 class AgentCommit:
     """Fenced writes and marks."""
 
-    __slots__ = ("_attachments", "_fx", "_rows", "_write")
+    __slots__ = ("_attachments", "_fx", "_large_value", "_rows", "_write")
 
     def __init__(
-        self, fx: WriteBatch, attachments: Attachments, rows: AgentRows, stamped: TimestampedRecords
+        self,
+        fx: WriteBatch,
+        attachments: Attachments,
+        rows: AgentRows,
+        stamped: TimestampedRecords,
+        large_value: Callable[[bytes], bytes | None],
     ) -> None:
+        self._large_value = large_value
         self._fx = fx
         self._attachments = attachments
         self._rows = rows
@@ -70,6 +83,12 @@ class AgentCommit:
             return failed("stale_epoch", present_epoch)
         if not lease or not self._attachments.granted_before(lease, epoch):
             return LEASE_EXPIRED
+        if type(writes) is bytes:  # too many for one command, so they were uploaded
+            try:
+                writes = codec.loads(self._large_value(writes) or b"")
+                check_writes(writes)
+            except (codec.Malformed, UsageError, TypeError, ValueError):
+                return MALFORMED
         if marks:
             planned = self._plan(life, reminders, marks)
             if not isinstance(planned, _Marks):
@@ -83,6 +102,8 @@ class AgentCommit:
         write = self._write
         for ns, key, value, stamp in writes:
             result += write(revision, ns, key, value, stamp)
+        if len(writes) > REPORTED_WRITES_MAX:
+            result[1:] = result[1], max(result[2::2])
         if writes and writes[-1][0] == AGENT_MESSAGES:  # messages are always the last writes
             message_keys = [
                 key for ns, key, value, _ in writes if ns == AGENT_MESSAGES and value is not None

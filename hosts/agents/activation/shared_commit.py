@@ -54,7 +54,11 @@ class CommitSharing:
     """The asks that the last commit answered, and the messages that were waiting by then."""
 
     def may_overlap(self, message: Message) -> bool:
-        """Return whether a message is an ordinary call, whose turn may overlap with a commit."""
+        """Return whether the turn of a message may overlap with a commit."""
+        if message.is_stored:
+            return not self._owner.degraded
+        if self.pending is not None and self.pending.is_for_stored:
+            return False
         method = self._owner.cls.methods.get(message.method)
         if message.work is not None or method is None or method.durable is not None:
             return False
@@ -76,11 +80,11 @@ class CommitSharing:
         owner = self._owner
         buffer = owner.state.begin(turn)
         buffer.done = True
-        is_allowed = self._may_share(turn, buffer)
+        is_allowed = self._may_share(turn)
         if (pending := self.pending) is not None:
             is_open = is_allowed and owner.holds and not pending.sealed.is_set()
             if is_open and owner.state.can_share(buffer, pending.buffer):
-                pending.buffer.absorb(buffer)
+                pending.absorb(turn)
                 return True
             await pending.flush()
             if pending.error is not None:
@@ -93,15 +97,15 @@ class CommitSharing:
         is_busy = owner.host.now() < self.last_ended_at + self._delay_s
         callers = self._callers if is_busy else 0
         self.pending = SharedCommit(owner, turn, self._delay_s, callers, self._on_committed)
-        self.pending.buffer.absorb(buffer)
+        self.pending.absorb(turn)
         return True
 
-    def _may_share(self, turn: Turn, buffer: TurnBuffer) -> bool:
+    def _may_share(self, turn: Turn) -> bool:
         if turn.marks or not self.may_overlap(turn.message):
             return False
         consent = self._owner.cls.cls.share_commits
-        if consent is not None or buffer.strong:
-            return bool(consent)
+        if consent is not None or turn.message.is_stored:
+            return consent is not False
         self.flood = self.flood or FloodDetector()
         return self.flood.includes(self._owner, turn.message, self._owner.host.now())
 
@@ -114,9 +118,9 @@ class CommitSharing:
 class SharedCommit:
     """The merged writes of turns that have ended, and the outcomes that wait for them.
 
-    A turn with only plain writes adds them to the activation's shared commit, and the next turn
-    starts at once and reads them. There is one such commit at a time, and no turn starts while it
-    is in flight.
+    A turn with only plain writes and messages adds them to the activation's shared commit, and the
+    next turn starts at once and reads them. There is one such commit at a time, and no turn starts
+    while it is in flight.
 
     Invariants: no outcome or message leaves before everything that its turn could have read is
     committed. A turn that could make the commit fail does not join it. If it fails nevertheless, so
@@ -140,6 +144,8 @@ class SharedCommit:
         self.error: QuorateError | None = None
         self._activation = activation
         self._callers = callers
+        self.is_for_stored = first.message.is_stored and not activation.cls.cls.share_commits
+        """Whether only stored tells may see its writes, because they would all be repeated."""
         self._on_committed = on_committed
         self.turn = Turn(activation, first.message, first.started_at, shared=False)
         """Stands for all the turns in the commit."""
@@ -150,6 +156,12 @@ class SharedCommit:
         loop = activation.host.context.loop
         self._timer = loop.call_later(delay_s, self.sealed.set)
         self.task = start_task(loop, self._commit(), context=Context())
+
+    def absorb(self, turn: Turn) -> None:
+        """Add the writes and the messages of a turn."""
+        self.buffer.absorb(cast(TurnBuffer, turn.buffer))
+        if turn.recipients:
+            self.turn.recipients = (self.turn.recipients or {}) | turn.recipients
 
     def hold(self, turn: Turn, ok: bool, value: Any) -> None:
         """Keep the outcome of a turn until the commit has ended."""

@@ -12,6 +12,7 @@ from quorate.consistency.store.visible_state import REGISTER
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded
 from quorate.hosts.agents.state.internal_api import has_strong_value
+from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -28,8 +29,9 @@ if TYPE_CHECKING:
 PLACES: Final = ("~good/0", "~good/1")
 BACKUP_BYTES_MAX: Final = 384 * 1024
 KEYS_MAX: Final = 1000
-STRONG_KEYS_MAX: Final = 100
 """These limits let a single turn restore a copy."""
+SPARE_WRITES: Final = 20
+"""The strong writes that are left for deleting the keys that were created after a copy."""
 _VERSION: Final = 1
 _CRC_BYTES: Final = 4
 
@@ -196,7 +198,10 @@ class StateCopies:
                 rows.append(Row(key, is_strong, codec.encode_value(entry.value)))
             if number % AT_ONCE_KEYS == 0:
                 await asyncio.sleep(0)
-        if len(keys) > KEYS_MAX or strong > STRONG_KEYS_MAX:
+        if (
+            len(keys) > KEYS_MAX
+            or strong > state.begin(current_turn.get()).limits.writes_max - SPARE_WRITES
+        ):
             raise LimitExceeded("the state has more keys than one turn can restore")
         return rows
 

@@ -70,7 +70,8 @@ class AgentState(PublicApi, TypedKeys):
     """
 
     _quorate_hidden = (
-        "begin can_share close in_doubt once read_crdt read_hidden settled used_bytes write_hidden"
+        "begin can_share close in_doubt is_strong once read_crdt read_hidden settled used_bytes "
+        "write_hidden"
     )
 
     name = "state"
@@ -500,6 +501,12 @@ class AgentState(PublicApi, TypedKeys):
             turn.buffer = self._committer.begin()
         assert isinstance(turn.buffer, TurnBuffer)
         return turn.buffer
+
+    @property
+    def is_strong(self) -> bool:
+        """Whether the current turn is strong, so that all its effects are part of its commit."""
+        is_possible = self._progress.has_safe_defaults and not self._holder.degraded
+        return is_possible and self._level() == "strong"
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
         """See `Committer.can_share`."""

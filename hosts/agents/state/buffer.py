@@ -6,10 +6,10 @@ key. A turn reads its own writes.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from copy import deepcopy
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from quorate.consistency import crdt as crdts
 from quorate.consistency.crdt import Crdt
@@ -21,7 +21,7 @@ from quorate.consistency.store.session import Session
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, OutcomeUnknown, UsageError, WrongType
 from quorate.core.machine.large_values import REFERENCE_BYTES
-from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
+from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.state.markers import DOTS_MAX
@@ -181,11 +181,21 @@ def _check_room(crdt: Crdt, more: int) -> None:
 # --------------------------------------------------------------------------------------------------
 # Buffers the writes of one turn until it commits or rolls back. It never touches a store.
 
-STRONG_WRITES_MAX: Final = 120
-"""The limit for one turn. The Raft group allows a few more, for internal rows."""
+
+class StrongLimits(NamedTuple):
+    """The limits of one turn's strong part. The Raft group allows more, for internal rows."""
+
+    writes_max: int
+    bytes_max: int
+    """Values that do not fit are uploaded before the commit, as large values."""
+
+
+STRONG_LIMITS: Final = StrongLimits(30_000, 24 << 20)
+OLD_STRONG_LIMITS: Final = StrongLimits(120, 1 << 20)
+"""The limits below command version 12."""
+PUBLISHES_MAX: Final = 120
+"""The limit for one turn, because a revision has 128 slots for topic messages."""
 LOCAL_UPDATES_MAX: Final = 2000
-STRONG_BYTES_MAX: Final = 1 << 20
-"""The limit for one commit. Values that do not fit are uploaded before it, as large values."""
 LARGE_BYTES_MIN: Final = 4096
 LARGE_BYTES_MAX: Final = 64 << 20
 """The limit for the large values of one turn."""
@@ -215,24 +225,33 @@ class TurnBuffer:
     has_effect = False
     """Whether the commit has made its first write, so that it can no longer be refused."""
     sessions: tuple[Session, ...] = ()
-    rows: tuple[Row, ...] = ()
-    """Internal rows that are written in the same strong commit as the agent's keys."""
     large: dict[str, int] | None = None
     """The sizes of the values in `strong` that are uploaded before the commit, by key."""
     uploads: tuple[bytes, ...] = ()
     """The references to the new large values of the commit."""
     earlier: TurnBuffer | None = None
     """The uncommitted writes of earlier turns, which this turn reads."""
+    publishes: Mapping[str, Callable[[int], bytes]] = {}
+    """By key, what encodes the row of a topic message for its slot in the commit."""
     commits_alone = False
     """Whether the turn has used versions or event logs, which count on a commit of its own."""
     _dots: Dots | None = None
 
-    def __init__(self, commit: Commit, receipt: TurnReceipt, new_dots: Callable[[], Dots]) -> None:
+    def __init__(
+        self,
+        commit: Commit,
+        receipt: TurnReceipt,
+        new_dots: Callable[[], Dots],
+        limits: StrongLimits,
+    ) -> None:
+        self.limits = limits
         self._commit = commit
         self._new_dots = new_dots
         self.receipt = receipt
         self.strong: dict[str, bytes | None] = {}
         """Keys include the agent's prefix. None deletes the key."""
+        self.rows: list[Row] = []
+        """Internal rows that are written in the same strong commit as the agent's keys."""
         self.puts: dict[str, bytes | None] = {}
         self.stamps: dict[str, int] = {}
         """The stamps that were chosen early, for the puts whose version the turn has read."""
@@ -282,12 +301,10 @@ class TurnBuffer:
 
     def put_any_size(self, key: str, value: bytes | None, asked: WriteSpec) -> TurnReceipt:
         """Like `put`, but a strong value that does not fit the commit becomes a large value."""
-        if (
-            value is None
-            or len(value) < LARGE_BYTES_MIN
-            or asked.level != "strong"
-            or self.strong_bytes + len(key) + len(value) <= STRONG_BYTES_MAX
-        ):
+        if value is None or len(value) < LARGE_BYTES_MIN or asked.level != "strong":
+            return self.put(key, value, asked)
+        room_bytes = self.limits.bytes_max - self.strong_bytes - len(key)
+        if len(value) <= min(room_bytes, VALUE_BYTES_MAX):
             return self.put(key, value, asked)
         if len(value) > LARGE_VALUE_BYTES_MAX:
             raise LimitExceeded(
@@ -344,26 +361,34 @@ class TurnBuffer:
 
     def tell_all(self, messages: list[tuple[str, bytes]], namespace: str) -> None:
         """Like `tell` for each (key, message), but add none if one exceeds a limit."""
-        before = self.rows, self.strong_bytes
+        count, before = len(self.rows), self.strong_bytes
         try:
             for key, message in messages:
                 self.tell(key, message, namespace)
         except LimitExceeded:
-            self.rows, self.strong_bytes = before
+            del self.rows[count:]
+            self.strong_bytes = before
             raise
+
+    def publish(self, key: str, encode: Callable[[int], bytes], namespace: str) -> None:
+        """Like `tell`, for a topic message, whose slot changes if the turn shares its commit."""
+        if len(self.publishes) >= PUBLISHES_MAX:
+            raise LimitExceeded(f"one turn can publish at most {PUBLISHES_MAX} messages")
+        self.tell(key, encode(len(self.publishes)), namespace)
+        self.publishes = {**self.publishes, key: encode}
 
     def add_row(self, namespace: str, key: str, value: bytes | None) -> None:
         """Add an internal row to the turn's strong commit. None deletes the row."""
-        self.rows = (*self.rows, (namespace, key, value))
+        self.rows.append((namespace, key, value))
 
     def replace_row(self, namespace: str, key: str, value: bytes | None) -> None:
         """Like `add_row`, but replace an earlier row or note. Raises `LimitExceeded`."""
-        others = tuple(row for row in self.rows if row[:2] != (namespace, key))
+        others = [row for row in self.rows if row[:2] != (namespace, key)]
         if len(others) == len(self.rows):
             size_bytes = len(key) + len(value or b"")
             self._admit_strong(key, size_bytes)
             self.strong_bytes += size_bytes
-        self.rows = (*others, (namespace, key, value))
+        self.rows = [*others, (namespace, key, value)]
         self.notes.pop((namespace, key), None)
 
     def add_note(self, namespace: str, key: str, value: bytes | None) -> None:
@@ -378,17 +403,22 @@ class TurnBuffer:
             self.puts.pop(key, None)
         self.strong |= later.strong
         self.puts |= later.puts
-        self.rows += later.rows
+        for namespace, key, value in later.rows:
+            if encode := later.publishes.get(key):
+                self.add_row(namespace, key, encode(len(self.publishes)))
+                self.publishes = {**self.publishes, key: encode}
+            else:
+                self.add_row(namespace, key, value)
         self.strong_bytes += later.strong_bytes
         self.local_bytes += later.local_bytes
         self.result_bytes += later.result_bytes
         self.undo.extend(later.undo)
 
     def _admit_notes(self, notes: dict[tuple[str, str], bytes | None]) -> None:
-        room_bytes = STRONG_BYTES_MAX - self.strong_bytes
+        room_bytes = self.limits.bytes_max - self.strong_bytes
         for (namespace, key), value in notes.items():
             room_bytes -= len(key) + len(value or b"")
-            if room_bytes < 0 or len(self.strong) + len(self.rows) >= STRONG_WRITES_MAX:
+            if room_bytes < 0 or len(self.strong) + len(self.rows) >= self.limits.writes_max:
                 return
             self.add_row(namespace, key, value)
 
@@ -396,14 +426,14 @@ class TurnBuffer:
         raise UsageError(f"key {key!r:.60}: the turn is over, or is being committed")
 
     def _admit_strong(self, key: str, size_bytes: int) -> None:
-        if key not in self.strong and len(self.strong) + len(self.rows) >= STRONG_WRITES_MAX:
+        if key not in self.strong and len(self.strong) + len(self.rows) >= self.limits.writes_max:
             raise LimitExceeded(
-                f"one turn can make at most {STRONG_WRITES_MAX} strong writes, including its "
-                "exactly-once messages, exactly-once jobs and topic messages"
+                f"one turn can make at most {self.limits.writes_max} strong writes, including its "
+                "tells, jobs and publishes"
             )
-        if self.strong_bytes + size_bytes > STRONG_BYTES_MAX:
+        if self.strong_bytes + size_bytes > self.limits.bytes_max:
             raise LimitExceeded(
-                f"one turn can write at most {STRONG_BYTES_MAX} bytes with strong consistency"
+                f"one turn can write at most {self.limits.bytes_max} bytes with strong consistency"
             )
 
     def _admit_local(self, is_new: bool, size_bytes: int) -> None:
@@ -469,7 +499,7 @@ class TurnBuffer:
         """Discard the writes. This does not affect a commit whose outcome is unknown."""
         self.done = True
         self.strong.clear()
-        self.rows, self.large = (), None
+        self.rows, self.large = [], None
         self.puts.clear()
         while self.drafts:
             self.drafts.popitem()[1].release()

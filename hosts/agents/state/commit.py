@@ -39,11 +39,11 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import CommitResult
 from quorate.core.machine.agents.agent_commands import Mark, Write
-from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.hosts.agents.state import apply, deduplication, deleted_values, quota
+from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS
+from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
-from quorate.hosts.agents.state.buffer import STRONG_WRITES_MAX, Dots, TurnBuffer
+from quorate.hosts.agents.state.buffer import OLD_STRONG_LIMITS, STRONG_LIMITS, Dots, TurnBuffer
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
@@ -53,8 +53,9 @@ from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.redo import plan_redo
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 
+SHARED_WRITES_MAX: Final = 120
 SHARED_BYTES_MAX: Final = 256 * 1024
-"""The limit for the writes and stored results of the turns that share a commit."""
+"""The limits for the writes and stored results of the turns that share a commit."""
 
 
 class Committer:
@@ -76,7 +77,8 @@ class Committer:
     def begin(self) -> TurnBuffer:
         """Create the buffer for a turn's first write."""
         receipt = TurnReceipt(self._plane.keyring, self._progress.holder.epoch)
-        return TurnBuffer(self.commit, receipt, self._dots)
+        limits = STRONG_LIMITS if self._progress.has_safe_defaults else OLD_STRONG_LIMITS
+        return TurnBuffer(self.commit, receipt, self._dots, limits)
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
         """Return whether a turn can join the writes in `shared`, or begin a shared commit.
@@ -85,7 +87,12 @@ class Committer:
         """
         is_special = buffer.commits_alone or buffer.drafts or buffer.large or buffer.notes
         has_options = buffer.sessions or buffer.wait_for > 1 or (buffer.puts and not buffer.durable)
-        if is_special or has_options or any(r[0] != deduplication.NAMESPACE for r in buffer.rows):
+        if (
+            is_special
+            or has_options
+            or buffer.uploads
+            or any(row[0] == STEPS for row in buffer.rows)
+        ):
             return False
         if sys.getrefcount(buffer.receipt) > 2:  # the agent has kept it, to read it in a later turn
             return False
@@ -102,7 +109,7 @@ class Committer:
         is_certain = usage.known and not (
             self._progress.in_doubt or self._plane.group.space.is_limited
         )
-        return is_certain and writes <= STRONG_WRITES_MAX and size_bytes <= room_bytes
+        return is_certain and writes <= SHARED_WRITES_MAX and size_bytes <= room_bytes
 
     def _dots(self) -> Dots:
         actor, before = self._progress.dots_of_next_turn()

@@ -17,6 +17,7 @@ from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.state import apply
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.keys import Keys, Usage
@@ -140,6 +141,11 @@ class Progress:
     def close(self) -> None:
         """Record that the activation has ended."""
         self.is_closed = True
+
+    @property
+    def has_safe_defaults(self) -> bool:
+        """Whether the group has switched to the command version of strong turns by default."""
+        return self.plane.group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
     # --- owners -----------------------------------------------------------------------------------
 

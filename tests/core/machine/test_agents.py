@@ -300,7 +300,7 @@ def test_watches_see_the_lifecycle_of_agents() -> None:
         (a.agent_stop("n", reason="x" * 1025), "1025 bytes"),
         (a.agent_update("n", 0, None, "starting"), "placed, failed"),
         (a.agent_commit("n", 0), "epoch is 0"),
-        (a.agent_commit("n", 1, [["s", "k", b"", 0]] * 129), "129 writes, but the limit is 128"),
+        (a.agent_commit("n", 1, [["s", "k", b"", 0]] * 32_769), "the limit is 32768"),
         (a.agent_commit("n", 1, [["s", "k", "text", 0]]), "must be bytes"),
         (a.agent_commit("n", 1, [["s\0", "k", b"", 0]]), "NUL"),
         (a.agent_commit("n", 1, [], [["down", 0]]), "number of the notification"),

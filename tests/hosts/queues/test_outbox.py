@@ -40,7 +40,7 @@ class Shop(quorate.Agent):
             (queue.put(1, delivery="twice"), quorate.UsageError, "delivery="),
             (queue.put(1, priority="top", **ONCE), quorate.UsageError, "priority="),
             (HANDLES["other"].put(1, **ONCE), quorate.UsageError, "own host"),
-            (queue.put_many(range(120), **ONCE), quorate.LimitExceeded, "120 strong writes"),
+            (queue.put_many(range(30_000), **ONCE), quorate.LimitExceeded, "30000 strong writes"),
         ):
             with pytest.raises(kind, match=words):
                 await call

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from dataclasses import dataclass
 
 import pytest
 
 from quorate.core.errors import LimitExceeded, NoQuorum, Refused, UsageError, WrongType
+from quorate.hosts.agents.state.buffer import StrongLimits
+from quorate.hosts.agents.state.keys import NAMESPACE
 from tests.hosts.agents.state.state_cluster import StateCluster
 
 pytestmark = pytest.mark.runner(fixture="harness")
@@ -242,15 +245,27 @@ async def test_crdt_usage_is_recounted_before_a_turn_is_refused(harness: StateCl
 
 async def test_one_turn_has_its_own_limits(harness: StateCluster) -> None:
     agent = await harness.agent()
-    async with agent.turn():
+    async with agent.turn() as turn:
         with pytest.raises(LimitExceeded, match="one turn writes"):
             await agent.state.put("k", b"x" * 1_000_000)
+        agent.state.begin(turn).limits = StrongLimits(120, 1 << 20)
         for number in range(120):
             await agent.state.put(f"s{number}", 1, consistency="strong")
         with pytest.raises(LimitExceeded, match="strong writes"):
             await agent.state.put("one more", 1, consistency="strong")
         await agent.state.put("s0", 2, consistency="strong")
     assert len(await agent.state.keys()) == 120
+
+
+async def test_a_turn_that_exceeds_one_command_commits_atomically(harness: StateCluster) -> None:
+    agent = await harness.agent()
+    async with agent.turn() as turn:
+        for number in range(2500):
+            await agent.state.put(f"s{number}", bytes(2000), consistency="strong")
+    machine = agent.state._plane.group.machine
+    rows = machine.kv_rows(agent.state._keys.prefix, NAMESPACE)
+    assert Counter(row.mod_revision for row in rows).most_common()[0][1] == 2500
+    assert turn.buffer.receipt.committed and await agent.state.get("s2499") == bytes(2000)
 
 
 async def test_a_degraded_activation_writes_nothing_strong(harness: StateCluster) -> None:
