@@ -171,6 +171,8 @@ class Chat(Agent):
     deps_type: ClassVar[Any] = None
     """The type as which tools get the `deps` of a question. By default they get plain values."""
 
+    _quorate_answers: ClassVar[tuple[str, ...]] = ("say", "regenerate", "replace_question")
+    """Any exception fails these runs, because a suspended one would hold up later questions."""
     _quorate_companions: ClassVar[Sequence[Specialist]] = ()
     """A host that registers this class also registers the `cls` of each."""
     _args_advice = "change the settings of a chat with configure()"

@@ -16,7 +16,7 @@ from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageErro
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.pagination import LocalPages, Page, check_limit, following
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
-from quorate.hosts.agents.runs.concurrency_keys import check_key
+from quorate.hosts.agents.runs.concurrency_keys import check_key, check_not_limited
 from quorate.hosts.agents.runs.listing import Order, Query
 from quorate.hosts.agents.runs.result_metadata import read_result, with_note
 from quorate.hosts.agents.runs.rows import check_channel
@@ -180,6 +180,7 @@ class RemoteRuns(Runs):
             limits = key, limit or taken.known.key_limit_runs or None
             id_, heard = await self._order("runs.start_keyed", taken, change, delay, *limits)
         else:
+            check_not_limited(None, taken.known.key_limit_runs)
             id_, heard = await self._order("runs.start", taken, change, delay)
         run = self.known(id_, {KNOWN: taken.known})
         run.heard = heard

@@ -58,7 +58,7 @@ class RunPolicy(NamedTuple):
 
     key_limit_runs: int = 0
     exclusive: bool = False
-    fails_on: ErrorClasses = Exception
+    fails_on: ErrorClasses | None = None
 
 
 class DurableOptions(NamedTuple):
@@ -74,6 +74,11 @@ class DurableOptions(NamedTuple):
     def __call__(self, method: F) -> F:
         setattr(method, MANNER, self)
         return method
+
+
+def answer_methods(cls: type) -> tuple[str, ...]:
+    """Return the durable methods with which a chat answers, or none for any other class."""
+    return getattr(cls, "_quorate_answers", ())
 
 
 def manner_of(method: object) -> DurableOptions:
@@ -140,14 +145,14 @@ def check_key_limit(key_limit: object) -> int:
 def durable(method: F) -> F: ...
 @overload
 def durable(
-    *, key_limit: int | None = None, exclusive: bool = False, fails_on: ErrorClasses = Exception
+    *, key_limit: int | None = None, exclusive: bool = False, fails_on: ErrorClasses | None = None
 ) -> Callable[[F], F]: ...
 def durable(
     method: F | None = None,
     *,
     key_limit: int | None = None,
     exclusive: bool = False,
-    fails_on: ErrorClasses = Exception,
+    fails_on: ErrorClasses | None = None,
 ) -> F | Callable[[F], F]:
     """Make a method a durable workflow that consists of steps (see `quorate.step`).
 
@@ -157,12 +162,13 @@ def durable(
     Args:
         method: An `async def` method of an agent.
         key_limit: The default for `runs.start(call, key=...)`: how many runs with the same key
-            execute at once. Runs that are started without a key are not limited.
+            execute at once. A start without a key then raises `UsageError`.
         exclusive: If True, the runs of all exclusive methods of one agent execute one at a time,
             in the order of their starts.
         fails_on: The exception classes with which the body's own code may fail its run. Any other
             exception of that code suspends the run until the code is fixed. The errors of steps,
-            children, other agents and timeouts always fail the run. By default, any exception does.
+            children, other agents and timeouts always fail the run. By default, only the
+            built-in errors of a mistake suspend it, such as `NameError` and `KeyError`.
 
     Returns:
         The same method. Without `method`, a decorator.
@@ -170,7 +176,9 @@ def durable(
     Raises:
         UsageError: The method is not async or is a generator, or an option is invalid.
     """
-    policy = RunPolicy(check_key_limit(key_limit), exclusive, check_classes("fails_on", fails_on))
+    if fails_on is not None:
+        check_classes("fails_on", fails_on)
+    policy = RunPolicy(check_key_limit(key_limit), exclusive, fails_on)
     if exclusive and key_limit:
         raise UsageError("the runs of an exclusive method have no key: remove key_limit=")
 

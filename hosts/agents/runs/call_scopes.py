@@ -51,6 +51,10 @@ class RunningStep(WaitingStep, Protocol):
     doubt: str
     guard: Guard | None
     scope: StepScope | None
+    wanted: bool
+    may_finish: bool
+
+    def interrupt(self) -> None: ...
 
 
 class Body(Protocol):
@@ -200,6 +204,10 @@ class StepScope:
         if is_proxy_method(self._job.call.fn):
             self._job.doubt = ""  # every attempt reaches the same child, whose end is certain
             self.release_host()
+            self._job.may_finish = self._job.call.finishes  # a child undoes its own steps
+            if not self._job.wanted:
+                self._job.interrupt()
+                await asyncio.sleep(0)
         return await self.result(await self.start(name, child, awaited=True))
 
     async def result(self, id_: str) -> Any:

@@ -56,6 +56,15 @@ def check_key(key: object, key_limit: object) -> tuple[str, int]:
     return "" if key is None else check_id(key, "key=", KEY_BYTES_MAX), check_key_limit(key_limit)
 
 
+def check_not_limited(method: Method | None, key_limit_runs: int = 0) -> None:
+    """Refuse a start without a key, if the method or the proxy declares a limit for each key."""
+    if key_limit_runs or (method and method.policy.key_limit_runs):
+        raise UsageError(
+            "the method declares key_limit=, so start its runs with runs.start(call, key=...). To "
+            "execute one run of each agent at a time, declare exclusive=True instead"
+        )
+
+
 def agent_key(agent: str) -> str:
     """Return the key that the runs of an agent's exclusive methods share."""
     key = f"agent:{agent}"

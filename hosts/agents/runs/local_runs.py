@@ -164,6 +164,8 @@ class LocalRuns(Deliveries):
         if min_version is None:
             turn = current_turn.get()
             min_version = int(((turn and turn.message.options) or {}).get(MIN_VERSION, 0))
+        if not key:
+            concurrency_keys.check_not_limited(self.method_of(name, method), key_limit_runs)
         id_ = check_id(id_) if id_ else f"{group.rng.getrandbits(80):020x}"
         body = arguments = encode_call(args, kwargs, method)
         if is_large := len(body) > VALUE_BYTES_MAX:

@@ -25,7 +25,11 @@ from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wa
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, split_type_info
 from quorate.hosts.agents.runs import retention
 from quorate.hosts.agents.runs.call_scopes import current_scope
-from quorate.hosts.agents.runs.concurrency_keys import check_key, check_not_exclusive
+from quorate.hosts.agents.runs.concurrency_keys import (
+    check_key,
+    check_not_exclusive,
+    check_not_limited,
+)
 from quorate.hosts.agents.runs.listing import Listing, Order, Query
 from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
@@ -269,8 +273,11 @@ class Runs(PublicApi):
             bool(overlap),
             min_version=taken.options.get(MIN_VERSION, 0),
         )
-        if not overlap:
-            check_not_exclusive(self._here.method_of(taken.agent, taken.method), "overlap=False")
+        method = self._here.method_of(taken.agent, taken.method)
+        if overlap:
+            check_not_limited(method, taken.known.key_limit_runs)
+        else:
+            check_not_exclusive(method, "overlap=False")
         self._schedules.planned(row)  # refuse a wrong `every` or `tz` at once
 
         async def attempt(left_s: float) -> None:

@@ -22,6 +22,7 @@ from quorate.core.retry_policy import after_failure, retry_after_s
 from quorate.core.tasks import resolve, shield
 from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.runs.call_scopes import StepScope, current_step
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.description import Position
@@ -37,11 +38,12 @@ from quorate.hosts.agents.runs.rows import (
     StepRow,
     step_key,
 )
+from quorate.hosts.agents.runs.seen_values import StepReads
 from quorate.hosts.agents.runs.step_gate import StepGate, step_owner
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice
 from quorate.hosts.agents.runs.timeline import STEP_TRACEBACK_CHARS_MAX
-from quorate.hosts.agents.state.reads import out_of_reach
-from quorate.hosts.model.durable import request_id
+from quorate.hosts.agents.state.reads import current_reads, out_of_reach
+from quorate.hosts.model.durable import answer_methods, request_id
 from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
 from quorate.hosts.model.log_context import working
 from quorate.hosts.model.old_retries import old_retry
@@ -89,6 +91,8 @@ class RunningStep:
     """The last error of a call that the present attempt repeats."""
     result: Any = None
     """What its function has returned."""
+    seen: dict[int, int] | None = None
+    """See `StepRow.seen`."""
     doubt = ""
     """What happened to an attempt whose effect is unknown, such as "timed out"."""
 
@@ -133,14 +137,15 @@ class RunningStep:
     def make_row(self, value: bytes, error: list[Any] | None) -> StepRow:
         """Build the numbered row of its result."""
         row = self._make_row(value, error).timed(self.began_ms, self.attempt_number, self.failed)
-        row = row._replace(note=self.note) if self.note else row
+        if self.note or self.seen:
+            row = row._replace(note=self.note, seen=self.seen if value else None)
         return row._replace(last_ms=self.attempt_ms) if self.failed else row
 
     def interrupt(self, *, keep_result: bool = True) -> None:
         """Make no further attempt, and stop the present one.
 
         Args:
-            keep_result: Let a function with an `undo` finish in its thread, which nothing can stop.
+            keep_result: Let a function with an `undo` finish, so that it can be undone.
         """
         self.wanted = False
         if self.stop is not None and not (self.may_finish and (keep_result or self.call.finishes)):
@@ -355,23 +360,26 @@ class StepRunner:
 
     async def _call(self, job: RunningStep, stop: Callable[[], object] | None) -> bytes:
         """Make one attempt and return its encoded result. A turn is interrupted by its message."""
-        name, (fn, args, retry, timeout_s, undo, _, _, finishes) = job.name, job.call
+        name, (fn, args, retry, timeout_s, undo, *_) = job.name, job.call
         if not self._activation.holds:
             await _stoppable(job, stop, self._wait_for_ownership())
         job.attempt_ms = self._journal.now_ms()
         job.began_ms = job.began_ms or job.attempt_ms
         id_, voice = self._journal.request_id(name), StepOutput(self.pieces, name)
+        reads = StepReads(self._activation, {})
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),
             current_attempt.set(Attempt(self._activation.name, id_)),
             old_retry.set(self._journal.old_retry(job.began_ms)),
+            current_reads.set(reads),
             step_owner.set(None if job.call.is_internal else self._activation),
         )
         turn_s = self._activation.cls.cls.turn_timeout_s if stop is None else None
         token = begin_background(self._context.group.rng, (timeout_s or turn_s) if retry else None)
         on_loop = stop is None or needs_loop(fn, args)
-        job.may_finish = finishes or (undo is not None and not on_loop)
+        is_kept = job.call.finishes_for_undo if on_loop else undo is not None
+        job.may_finish = job.call.finishes or (is_kept and stop is not None)
         job.stop = stop or job.stop
         try:
             work = (call_on_loop if on_loop else call_in_thread)(fn, *args)
@@ -390,6 +398,10 @@ class StepRunner:
             if voice.spoke:
                 await voice.finish()
             what = f"step {name!r}"
+            if (reads.digests or stop is None) and self._tracks_reads(name):
+                job.seen = await reads.checked(
+                    self._journal.seen, f"{what} of run {self._journal.id!r}"
+                )
             check_result(job.reader, value, what)
             data = encoded(value, what)
             job.note = note_of(value)
@@ -400,6 +412,13 @@ class StepRunner:
             voice.over, job.may_finish, job.scope, job.delayed_by = True, False, None, ""
             if stop is None:  # any other attempt has its context to itself
                 _reset(tokens)
+
+    def _tracks_reads(self, name: str) -> bool:
+        """An undo restores what it is told to, and a chat merges the writes of its own runs."""
+        is_exempt = name.startswith(UNDO) or answer_methods(self._activation.cls.cls)
+        return (
+            not is_exempt and self._context.group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        )
 
     async def _limited_and_traced(
         self, job: RunningStep, id_: str, work: Coroutine[Any, Any, Any]
@@ -473,7 +492,7 @@ class StepRunner:
                 job.stop = partial(resolve, ended, None)  # its turn will do nothing
             error, job.stop = await ended, None
             if error is None and (row := self._journal.reload_step(name)) is not None:
-                self._journal.forget_outdated(name, row)
+                self._journal.on_kept(name, row)
                 return row
             passing = isinstance(error, Unavailable) and (
                 in_doubt or out_of_reach.get(error) == activation.name

@@ -45,8 +45,17 @@ class StepCall(NamedTuple):
     undo_retry: Retry | None = None
     is_internal: bool = False
     """Whether it only records or awaits a run or a job, and runs no user code."""
-    finishes: bool = False
-    """Whether a cancellation lets the attempt in progress finish."""
+    on_cancel: OnCancel | None = None
+
+    @property
+    def finishes(self) -> bool:
+        """Whether any cancellation lets the attempt in progress finish."""
+        return self.on_cancel == "finish"
+
+    @property
+    def finishes_for_undo(self) -> bool:
+        """Whether it does so to be undone, unless it is a turn or a child run."""
+        return self.on_cancel is None and self.undo is not None
 
 
 class Steps(Protocol):
@@ -120,7 +129,7 @@ async def step(
     timeout: float | None = None,
     undo: Callable[[R], object] | None = None,
     undo_retry: Retry | int | None = None,
-    on_cancel: OnCancel = "stop",
+    on_cancel: OnCancel | None = None,
 ) -> R: ...
 @overload
 async def step(
@@ -131,7 +140,7 @@ async def step(
     timeout: float | None = None,
     undo: Callable[[R], object] | None = None,
     undo_retry: Retry | int | None = None,
-    on_cancel: OnCancel = "stop",
+    on_cancel: OnCancel | None = None,
 ) -> R: ...
 async def step(
     name: str,
@@ -141,7 +150,7 @@ async def step(
     timeout: float | None = None,
     undo: Callable[[Any], object] | None = None,
     undo_retry: Retry | int | None = None,
-    on_cancel: OnCancel = "stop",
+    on_cancel: OnCancel | None = None,
 ) -> Any:
     """Call `fn(*args)` once in this run, and record its result or its exception.
 
@@ -161,7 +170,8 @@ async def step(
             are undone in reverse order.
         undo_retry: Like `retry`, for `undo`. Defaults to 8 attempts, 0.5 to 30 seconds apart.
         on_cancel: With `"finish"`, a cancellation lets the attempt in progress finish, so that it
-            can be undone. With `"stop"`, it cancels an async function at once.
+            can be undone. With `"stop"`, it cancels an async function at once. By default, a step
+            with `undo` finishes, unless it is a child run or a method of the agent.
 
     Returns:
         The result of `fn`, from the journal if the step has finished before.
@@ -170,6 +180,7 @@ async def step(
         Exception: The exception that `fn` raised.
         Timeout: The last attempt took too long. Its `outcome` is `unknown`, unless the step is a
             method of the agent, which is rolled back.
+        CompareFailed: The step would overwrite a key that has changed since this run read it.
         UsageError: The call is outside a durable method, or the name was already used.
         LimitExceeded: The result is too large, or the run has too many steps.
     """
@@ -190,12 +201,13 @@ async def step(
     limit_s = None if timeout is None else check_seconds(f"step {name!r:.60}, timeout=", timeout)
     if undo is None and undo_retry is not None:
         raise UsageError(f"step {name!r:.60}: undo_retry= needs undo=")
-    if on_cancel not in ("stop", "finish"):
+    if on_cancel not in (None, "stop", "finish"):
         raise UsageError(
             f'step {name!r:.60}: on_cancel= is "stop" or "finish", not {on_cancel!r:.60}'
         )
-    finishes = on_cancel == "finish"
-    call = StepCall(fn, args, retry_of(retry), limit_s, undo, retry_of(undo_retry), False, finishes)
+    call = StepCall(
+        fn, args, retry_of(retry), limit_s, undo, retry_of(undo_retry), False, on_cancel
+    )
     return await run.step(name, call)
 
 

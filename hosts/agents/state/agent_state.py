@@ -70,8 +70,8 @@ class AgentState(PublicApi, TypedKeys):
     """
 
     _quorate_hidden = (
-        "begin can_share close in_doubt is_strong once read_crdt read_hidden settled used_bytes "
-        "write_hidden"
+        "begin can_share close in_doubt is_strong once read_before_turn read_crdt read_hidden "
+        "settled used_bytes write_hidden"
     )
 
     name = "state"
@@ -526,6 +526,11 @@ class AgentState(PublicApi, TypedKeys):
         """Read an internal key that is stored next to the agent's own keys."""
         full, until = self._keys.prefix + key, self._plane.until(None)
         return (await self._reads.view(full, "local", self._mine(), None, until)).value
+
+    async def read_before_turn(self, full: str) -> bytes | None:
+        """Read a key, given with its prefix, without the current turn's own writes."""
+        earlier, until = self._writing(full).earlier, self._plane.until(None)
+        return (await self._reads.view(full, "latest", earlier, None, until)).value
 
     async def write_hidden(self, key: str, data: bytes) -> None:
         """Write an internal key with eventual consistency, in the turn's commit."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import heapq
+from collections.abc import Callable
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -24,6 +26,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.typed.defaults import own_copy
 from quorate.core.usage_warnings import check_untyped_read
 from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.keys import Keys
 from quorate.hosts.agents.state.markers import NO_TURN
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
@@ -44,6 +47,9 @@ STRONG_KEYS_MAX: Final = 4096
 """How many keys without a weak write an activation remembers."""
 out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 """Error -> the agent whose state was unreachable. Such an error is not the method's fault."""
+OnRead = Callable[[Keys, str, View], None]
+current_reads: Final = ContextVar[OnRead | None]("quorate_reads", default=None)
+"""Set while a step runs. It gets each key that is read, with its prefix."""
 
 
 class StateReads:
@@ -107,6 +113,8 @@ class StateReads:
         except Unavailable as error:
             out_of_reach[error] = progress.holder.name
             raise
+        if (on_read := current_reads.get()) is not None:
+            on_read(progress.keys, key, found)
         return found
 
     def _strong(self, key: str, buffer: TurnBuffer | None) -> View:

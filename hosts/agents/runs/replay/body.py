@@ -45,6 +45,7 @@ from quorate.hosts.agents.runs.rows import (
     label,
 )
 from quorate.hosts.agents.runs.steps import StepCall, current_run, current_voice, last_step
+from quorate.hosts.model.durable import answer_methods, is_proxy_method
 from quorate.hosts.model.envelope import decode_call, encode_call, error_of
 from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.value_validation import encoded
@@ -55,6 +56,11 @@ if TYPE_CHECKING:
 
 REFUSALS_MAX: Final = 1000
 """The number of refused requests after which a body that keeps asking is ended."""
+MISTAKES: Final = (
+    *(NameError, UnboundLocalError, AttributeError, TypeError),
+    *(KeyError, IndexError, ImportError, ModuleNotFoundError),
+)
+"""Without `fails_on`, these suspend a run. A subclass is raised on purpose, and so fails it."""
 
 
 class _ContinueAsNew(BaseException):
@@ -118,7 +124,9 @@ class Body:
         self._has_lock_warning = LOCK_WARNING in rows
         self._cls, self._run, self._load = cls, run, load
         method = cls.methods.get(run.method)
-        self._fails_on = Exception if method is None else method.policy.fails_on
+        self._fails_on = method and method.policy.fails_on
+        if self._fails_on is None and run.method in answer_methods(cls.cls):
+            self._fails_on = Exception
         code = fingerprint(method)
         self.history = History(rows, cls.cls.version, code)
         self.events: Callable[[], EventChannel | None] = lambda: None
@@ -220,9 +228,11 @@ class Body:
     def _is_bug(self, error: BaseException) -> bool:
         """Return whether the body's own code has raised an exception that it does not declare."""
         is_timeout = type(error) is TimeoutError and self.sequencer.last_timeout
-        is_of_callee = id(error) in self._raised or isinstance(error, AgentError)
-        is_expected = is_timeout or is_of_callee or isinstance(error, self._fails_on)
-        return isinstance(error, Exception) and not is_expected
+        if is_timeout or id(error) in self._raised or isinstance(error, AgentError):
+            return False
+        if self._fails_on is None:
+            return type(error) in MISTAKES
+        return isinstance(error, Exception) and not isinstance(error, self._fails_on)
 
     def _on_claim(self, claim: str) -> None:
         if current_run.get() is not self:  # a step inherits the context, but is never unloaded
@@ -279,15 +289,20 @@ class Body:
             is_cancelled = not isinstance(error, Timeout)
             if is_cancelled and call.undo is not None:
                 self.cancelled_steps.append(name)
-            goes_on = call.finishes and is_cancelled
+            may_finish = call.finishes_for_undo and not is_proxy_method(call.fn)
+            goes_on = is_cancelled and (call.finishes or may_finish)
             is_refusal = isinstance(error, OverloadTimeout | BreakerTimeout)
             if not (call.is_internal or goes_on or is_refusal):
                 self.calls.cancel_awaited(name)
             raise
 
     def check_call(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> None:
-        """With `fails_on`, make wrong arguments a `TypeError` of the body, and not of its step."""
-        if self._fails_on is not Exception and not self.is_recorded(name):
+        """Make wrong arguments a `TypeError` of the body, and not of its step."""
+        if self._fails_on is Exception or self.is_recorded(name):
+            return
+        code = getattr(function, "__code__", None)  # a signature is too slow for every step
+        count = len(args) + inspect.ismethod(function)
+        if kwargs or not code or code.co_kwonlyargcount or code.co_argcount != count:
             with suppress(ValueError):  # a built-in function may have no signature
                 call_signature(function, follow_wrapped=False).bind(*args, **kwargs)
 

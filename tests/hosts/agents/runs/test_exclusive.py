@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 
@@ -140,14 +141,15 @@ def test_what_would_break_the_exclusion_or_deadlock_is_refused():
         quorate.durable(exclusive=True, key_limit=1)
 
 
-@pytest.mark.parametrize("key", [None, "tenant"])
-def test_key_limit_without_a_key_warns_once(key, caplog):
+def test_key_limit_without_a_key_raises():
     async def scenario():
         EVENTS.clear()
         async with bank(1) as (_, host):
-            for name in "xyz":
-                await (await host.runs.start(host.agents.get(Account, name).export(), key=key))
-            assert EVENTS == ["exported"] * 3
+            account = host.agents.get(Account, "x")
+            for start in (host.runs.start, partial(host.runs.schedule, "s", every=9), lambda c: c):
+                with pytest.raises(quorate.UsageError, match="exclusive=True"):
+                    await start(account.export())
+            await (await host.runs.start(account.export(), key="tenant"))
+            assert EVENTS == ["exported"]
 
     run_scenario(scenario())
-    assert sum("exclusive=True" in text for text in caplog.messages) == (key is None)
