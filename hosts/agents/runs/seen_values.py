@@ -48,13 +48,13 @@ class StepReads(NamedTuple):
         buffer = state.begin(turn) if turn else None
         for full, value in (buffer.strong | buffer.puts).items() if buffer else ():
             key = _digest(full.encode())
-            if key in seen and key not in digests:
-                if _digest(await state.read_before_turn(full)) != seen[key]:
-                    raise CompareFailed(
-                        f"{what} writes the key {full.partition('/')[2]!r:.60}, which has changed "
-                        "since the run read it, so the step was rolled back: read the key again in "
-                        "this step, or declare @quorate.durable(exclusive=True)"
-                    )
+            is_unread = key in seen and key not in digests
+            if is_unread and _digest(await state.read_before_turn(full)) != seen[key]:
+                raise CompareFailed(
+                    f"{what} writes the key {full.partition('/')[2]!r:.60}, which has changed "
+                    "since the run read it, so the step was rolled back: read the key again in "
+                    "this step, or declare @quorate.durable(exclusive=True)"
+                )
             if key in seen or key in digests:
                 digests[key] = _digest(value)
         # An outdated digest would cause a false conflict, so known keys come first.

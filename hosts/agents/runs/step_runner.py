@@ -399,9 +399,7 @@ class StepRunner:
                 await voice.finish()
             what = f"step {name!r}"
             if (reads.digests or stop is None) and self._tracks_reads(name):
-                job.seen = await reads.checked(
-                    self._journal.seen, f"{what} of run {self._journal.id!r}"
-                )
+                job.seen = await reads.checked(self._journal.seen, self.describe(job))
             check_result(job.reader, value, what)
             data = encoded(value, what)
             job.note = note_of(value)
@@ -415,10 +413,9 @@ class StepRunner:
 
     def _tracks_reads(self, name: str) -> bool:
         """An undo restores what it is told to, and a chat merges the writes of its own runs."""
-        is_exempt = name.startswith(UNDO) or answer_methods(self._activation.cls.cls)
-        return (
-            not is_exempt and self._context.group.machine.command_version >= SAFE_DEFAULTS_VERSION
-        )
+        if name.startswith(UNDO) or answer_methods(self._activation.cls.cls):
+            return False
+        return self._context.group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
     async def _limited_and_traced(
         self, job: RunningStep, id_: str, work: Coroutine[Any, Any, Any]

@@ -39,10 +39,10 @@ def method_step(monkeypatch):
     monkeypatch.setattr(Parent, "_charge", charge_in_turn, raising=False)
 
 
-def order(*seconds, is_method=False, name="charge", **options):
+def order(*seconds, is_method=False, name="charge", on_cancel="stop", **options):
     async def body(agent, worker):
         function = agent._charge if is_method else charge
-        await quorate.step(name, function, *seconds, undo=undo, **options)
+        await quorate.step(name, function, *seconds, undo=undo, on_cancel=on_cancel, **options)
         await quorate.receive("delivered")
 
     return body
@@ -151,7 +151,8 @@ def test_a_step_that_times_out_is_retried_and_then_named(is_method, outcome, cap
 def test_a_timeout_that_the_body_handles_is_named_too(caplog):
     async def body(agent, worker):
         with suppress(TimeoutError):
-            await asyncio.wait_for(quorate.step("charge", charge, 9, undo=undo), 2)
+            step = quorate.step("charge", charge, 9, undo=undo, on_cancel="stop")
+            await asyncio.wait_for(step, 2)
         await quorate.sleep(100)
 
     async def scenario():

@@ -46,7 +46,7 @@ class Files(quorate.Agent):
             await (self.state.delete(key) if value is None else self.state.put(key, value))
             assert await self.state.get(key) == value
         if fail:
-            raise KeyError("rolled back")
+            raise ValueError("rolled back")
 
     async def read(self, key, level=None):
         return await self.state.get(key, level=level)
@@ -66,7 +66,7 @@ class Files(quorate.Agent):
         made = await quorate.step("make", make, "make", undo=undo)
         own = await quorate.step("own", self.own)
         if await quorate.receive("go") == "fail":
-            raise KeyError("failed")
+            raise ValueError("failed")
         return [data[-8:], made, own[-8:]]
 
     @quorate.durable
@@ -106,7 +106,7 @@ async def test_a_replay_after_a_kill_gets_the_same_values_and_a_retry_replaces_t
         await cluster.restart("b")
         assert await uploads_left(cluster, 0) and CALLS == {"make": 1, "own": 1}
         await run.send("go", "fail", retry=20)
-        with pytest.raises(KeyError):
+        with pytest.raises(ValueError):
             await run
         assert [blob("make1")] == UNDONE and CALLS == {"make": 1, "own": 1}
         await run.retry("make")
@@ -158,7 +158,7 @@ async def test_the_limits_of_a_run(monkeypatch):
 async def test_strong_state_is_collected_when_it_is_replaced_and_when_its_agent_dies():
     async with one_on_b(Files) as (cluster, agent):
         await agent.keep({"a": blob(1), "b": blob(2, 600_000), "c": blob(3, 600_000)})
-        with pytest.raises(KeyError):
+        with pytest.raises(ValueError):
             await agent.keep({"a": blob(4)}, fail=True)
         await cluster.kill("b")
         await cluster.restart("b")

@@ -130,7 +130,7 @@ async def test_cancelled_it_is_undone() -> None:
         with pytest.raises(Cancelled, match="was cancelled"):
             await run
         assert run.status == "cancelled"
-        assert DONE["withdrawn <first>"] == 1 and not DONE["second"]
+        assert DONE["withdrawn <first>"] == DONE["withdrawn <second>"] == 1 and not DONE["third"]
         await run.cancel()
         waits = await a.runs.start(writer.approved())
         await asyncio.sleep(6)  # tidy-ok: virtual time
