@@ -42,6 +42,8 @@ class BackgroundWork(NamedTuple):
 
     rng: Random
     until: float
+    gate: OutputGate | None = None
+    """That of the turn which does the work."""
 
 
 class OutputGate(Protocol):
@@ -67,7 +69,11 @@ def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
             it, because exceeding the limit would use up the attempt, and a refusal does not.
     """
     until = asyncio.get_running_loop().time() + limit_s / 2 if limit_s else math.inf
-    return call_context.set(_new_work((rng, until)))
+    return call_context.set(_new_work((rng, until, _gate_in(call_context.get()))))
+
+
+def _gate_in(context: BackgroundWork | OutputGate | None) -> OutputGate | None:
+    return context.gate if isinstance(context, BackgroundWork) else context
 
 
 def end_background(token: Token[Any]) -> None:
@@ -80,15 +86,14 @@ def end_background(token: Token[Any]) -> None:
 
 async def wait_for_earlier_turns() -> None:
     """Pass the caller's `OutputGate`, if it has one. Raises `NotCommitted`."""
-    gate = call_context.get()
-    if gate is not None and not isinstance(gate, BackgroundWork):
+    if (gate := _gate_in(call_context.get())) is not None:
         await gate.enter()
 
 
 def forget_earlier_turns() -> None:
     """Let the calls of the current task pass the `OutputGate` that it has inherited, if any."""
-    if not isinstance(call_context.get(), BackgroundWork):
-        call_context.set(None)
+    work = call_context.get()
+    call_context.set(work._replace(gate=None) if isinstance(work, BackgroundWork) else None)
 
 
 async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
@@ -105,8 +110,9 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
     began, refusals, token = now(), count(1), call_context.set(None)
     try:
+        if (gate := _gate_in(work)) is not None:
+            await gate.enter()
         if not isinstance(work, BackgroundWork):
-            await work.enter()
             return await call(*args, **options)
         while True:
             try:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
+from quorate.core.errors import Unavailable
 from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.retry import Retry, error_classes
@@ -24,6 +25,8 @@ DEAD_OVERHEAD_BYTES: Final = 512
 """What each dead letter counts in addition to its contents."""
 RETRY: Final = Retry(8, delay=0.5, delay_max=60)
 """The default policy of guaranteed tells, reminders and `on_down` notices."""
+TURN_RETRY: Final = Retry(8, delay=0.5, delay_max=60, on=Unavailable)
+"""The policy of a turn's tell that names no `delivery`. A bug must not hold up later tells."""
 NOBODY_S: Final = 30.0
 """A message for a name that no agent has becomes a dead letter after this time."""
 WHY_CHARS_MAX: Final = 2000
@@ -54,6 +57,12 @@ class DurableMessage(NamedTuple):
     """The qualified names in `Retry.on`, separated by spaces. Empty: every error is retried."""
     min_version: int = 0  # tidy-ok: a version has no unit
     """The lowest version of the agent's class that may handle it."""
+    options: dict[str, Any] | None = None
+    """The priority and the request ID that the sender gave it."""
+    start: bytes = b""
+    """The encoded class and options with which its agent is started if it does not exist."""
+    is_default: bool = False
+    """Whether its sender named no `delivery`."""
 
     def retried(self, retry: Retry) -> DurableMessage:
         """Return the message with this retry policy."""
@@ -88,11 +97,12 @@ def waits(data: bytes) -> bool:
     return message is not None and not message.why
 
 
-def key_of(target: str, life: int, epoch: int, number: int) -> str:
+def key_of(target: str, life: int, epoch: int, number: int, priority: str = "normal") -> str:
     """Return a message's key. `life` and `epoch` are the sender's, and `number` is its host's
-    counter.
+    counter. Each priority has its own line.
     """
-    return f"{target}*{life:x}*{epoch:016x}{number:010x}"
+    suffix = "" if priority == "normal" else f".{priority}"
+    return f"{target}*{life:x}{suffix}*{epoch:016x}{number:010x}"
 
 
 def dead_key(message: DurableMessage, key: str) -> str:

@@ -24,11 +24,12 @@ from quorate.core.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import counts
 from quorate.hosts.agents.reminders import failure_counts
 from quorate.hosts.agents.reminders.due_queue import Delivery, DueQueue, Key
-from quorate.hosts.agents.reminders.fairness import SLOT_S, FairQueue
+from quorate.hosts.agents.reminders.fairness import AGENT_DELIVERIES_MAX, SLOT_S, FairQueue
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error, undelivered_ms
 from quorate.hosts.model.crashes import key_of
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX
+from quorate.hosts.model.message import Message
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
@@ -104,6 +105,16 @@ class Deliveries:
             return None
         work = self._work_of(delivery)
         return crashes.guard(activation, work, f"the {self.what}", suspect=delivery.suspect)
+
+    def _may_start(self, delivery: Delivery) -> bool:
+        """Return whether the turn of an attempt is still to do the work."""
+        has = self.schedule.has(delivery)
+        return has and self._due(delivery.name, delivery.key) == delivery.due_ms
+
+    def _enqueue(self, delivery: Delivery, activation: Activation, message: Message) -> int:
+        """Put an attempt into the mailbox, and return how many may be there. Raises `Fenced`."""
+        activation.accept(message)
+        return AGENT_DELIVERIES_MAX
 
     def _work_of(self, delivery: Delivery) -> str:
         return f"{self.what} {delivery.key} {delivery.due_ms}"
@@ -289,16 +300,16 @@ class Deliveries:
 
     def _post(self, delivery: Delivery, activation: Activation) -> None:
         attempt = _Attempt()
+        message = Message("call", f"{self.what} {delivery.key}")
+        message.work = partial(self._work, delivery, attempt)
+        message.on_end = partial(self._on_done, delivery, attempt)
         try:
-            delivery.message = activation.post(
-                partial(self._work, delivery, attempt),
-                label=f"{self.what} {delivery.key}",
-                done=partial(self._on_done, delivery, attempt),
-            )
+            limit = self._enqueue(delivery, activation, message)
         except QuorateError as error:
             self._on_undelivered(delivery, error)
             return
-        self._queue.started(delivery.name, self._group.clock.monotonic())
+        delivery.message = message
+        self._queue.started(delivery.name, self._group.clock.monotonic(), limit)
 
     def _note_failure(self, delivery: Delivery, error: BaseException) -> None:
         # Work that left with its agent has not kept failing, even if the agent comes back.
@@ -309,10 +320,7 @@ class Deliveries:
         return f"the delivery of a {self.what} to agent {delivery.name!r}"
 
     async def _work(self, delivery: Delivery, attempt: _Attempt, agent: AgentHooks) -> None:
-        if (
-            not self.schedule.has(delivery)
-            or self._due(delivery.name, delivery.key) != delivery.due_ms
-        ):
+        if not self._may_start(delivery):
             return
         if delivery.guard is not None and not delivery.why_dead:
             try:

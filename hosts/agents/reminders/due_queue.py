@@ -42,6 +42,8 @@ class Delivery:
     """Its last attempt was refused because the disks were full."""
     has_no_code: bool = False
     """No host had the code for it, so its next attempt does not wait for one."""
+    follows: str = ""
+    """The key of the stored tell that must be handled before it, if that was still pending."""
     running: bool = False
     suspect: bool = False
     """It was due when its agent was taken over, so it may have crashed the last host."""

@@ -1,7 +1,8 @@
 """Delivers the messages that the Raft group keeps until their agent has handled them.
 
 Invariants: the turn that handles a message also commits its completion, so it takes effect once,
-even across moves. Each sender's queue (a *line*) is delivered one message at a time, oldest first.
+even across moves. Each sender's queue (a *line*) is handled oldest first. Several of its messages
+can be in the mailbox and share a commit, but none starts unless the one before it was handled.
 A message whose method fails too often, or whose agent does not exist, is marked as a dead letter in
 place. Every message is therefore handled or dead-lettered, and a dead letter can be retried.
 """
@@ -9,20 +10,24 @@ place. Every message is therefore handled or dead-lettered, and a dead letter ca
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, Refused, Unavailable, UsageError
+from quorate.core.errors import NotCommitted, QuorateError, Refused, Unavailable, UsageError
 from quorate.core.machine import commands, results
+from quorate.core.machine.large_values import size_of
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield
-from quorate.hosts.agents.activation.activation import activation_of
+from quorate.core.tracing import CARRIED
+from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, activation_of
+from quorate.hosts.agents.activation.turn_runner import check_request
 from quorate.hosts.agents.messaging.dead_letters import (
     DeadLetter,
     RetryableLetter,
@@ -39,6 +44,7 @@ from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.durable_message import (
     DEAD,
     NOBODY_S,
+    WHY_CHARS_MAX,
     DurableMessage,
     dead_key,
     hook_of,
@@ -52,18 +58,24 @@ from quorate.hosts.model.durable_message import (
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.log_context import working
 from quorate.hosts.model.message import BEHIND, MIN_VERSION, NO_CODE, Message, Sender, Work
-from quorate.hosts.model.turn import RUNNING, Turn, current_turn
+from quorate.hosts.model.turn import COMMITTED, HELD, RUNNING, Turn, current_turn
+from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord, KvRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
+    from quorate.hosts.model.classes import Method
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
 
 AT_ONCE_MS: Final = 0
 PAGE_ROWS: Final = 16
 LINES_KNOWN_MAX: Final = 10_000
+WINDOW_TELLS_MAX: Final = 256
+"""How many tells of a line are scheduled, and of all lines are in a mailbox, at once."""
+SLOW_S: Final = 0.01
+"""A slower tell gains little from sharing a commit, and its line would keep other callers out."""
 HANDLED_ROWS: Final = 64
 """The number of handled messages whose rows are deleted together."""
 DEAD_ROWS: Final = 1000
@@ -76,22 +88,42 @@ LAST_IN_LINE: Final = "~"
 """Sorts after the number of every message in a line."""
 
 
+@dataclass(eq=False, slots=True)
+class _Line:
+    """The scheduled messages of one line."""
+
+    sender: str = ""
+    queued: deque[Delivery] = field(default_factory=deque[Delivery])
+    window: int = WINDOW_TELLS_MAX
+    """How many may be scheduled. It falls to 1 after a failure, and grows with each success."""
+    has_gap: bool = False
+    """Whether a message has appeared before the last of `queued`, which must then run empty."""
+
+
 class DurableMessages(Deliveries):
-    """Delivers the stored messages for one host's agents."""
+    """Delivers the stored messages for one host's agents.
+
+    `start(name, DurableMessage.start)` starts an agent that does not exist.
+    """
 
     what = "message"
     has_sender = True
 
-    def __init__(self, context: AgentContext, this_host: DeliveryHost) -> None:
+    def __init__(
+        self,
+        context: AgentContext,
+        this_host: DeliveryHost,
+        start: Callable[[str, bytes], Awaitable[object]],
+    ) -> None:
         super().__init__(context, this_host)
+        self._start = start
         self._handled: list[str] = []
         """Rows to be deleted."""
         self._over: dict[str, str] = {}
         """Line -> the key up to which it is handled or dead-lettered, so those rows are skipped."""
-        self._heads: dict[str, str] = {}
-        """Line -> the key of its message that was scheduled last."""
-        self._senders: dict[str, str] = {}
-        """Line -> the name of its sender, for the lines in `_heads`."""
+        self._lines: dict[str, _Line] = {}
+        self._handling: dict[str, Turn] = {}
+        """The key of a message whose method has returned -> its turn, until the commit ends."""
         self._tidying = False
         self._listed: dict[str, str] = {}
         """The ID of each dead letter that was last listed -> the key of its row in `DEAD`."""
@@ -104,16 +136,19 @@ class DurableMessages(Deliveries):
         """Handle the binding changes and the stored messages of an applied log entry."""
         placed_here = self._this_host.placed_here
         if changes:
+            for name, record, _ in changes:
+                if record is None and name in self.schedule:  # a message may start it again
+                    self._spawn(self._tidy_messages(name), "start an agent for its messages")
             self._follow_bindings(changes, AGENT_MESSAGES)
-        for key in message_keys:
-            name, line = target_of(key), line_of(key)
-            if key <= self._over.get(line, ""):
-                del self._over[line]  # a dead letter was retried
-            if self._heads.get(line) in self.schedule.keys(name):
-                continue  # it waits for the scheduled message
-            record = self._group.machine.agent(name)
+        for prefix, key in {line_of(key): key for key in reversed(message_keys)}.items():
+            # A dead letter was retried, or a later tell was released early.
+            if key <= self._over.get(prefix, ""):
+                del self._over[prefix]
+            if (line := self._lines.get(prefix)) and line.queued:
+                line.has_gap |= key < str(line.queued[-1].key)
+            record = self._group.machine.agent(target_of(key))
             if record is not None and placed_here(record):
-                self._add_next(name, line)
+                self._fill(record.name, prefix)
                 self._check_soon()
 
     def on_snapshot_installed(self) -> None:
@@ -140,16 +175,50 @@ class DurableMessages(Deliveries):
                 del self._over[next(iter(self._over))]
         return found
 
-    def _add_next(self, name: str, line: str) -> None:
-        key = self._next(line)
-        if key is not None:
-            self._set_head(line, key)
-            self.schedule.add(name, key, AT_ONCE_MS)
+    def _fill(self, name: str, prefix: str) -> Sequence[Delivery]:
+        """Schedule a line's next messages, and return all that are scheduled, in order."""
+        line = self._lines.pop(prefix, None) or _Line()
+        queued, schedule = line.queued, self.schedule
+        while queued and not schedule.has(queued[0]):
+            queued.popleft()
+        while queued and not schedule.has(queued[-1]):
+            queued.pop()
+        if not queued:
+            if (key := self._next(prefix)) is None:
+                return ()
+            schedule.add(name, key, AT_ONCE_MS)
+            queued.append(schedule.get(name, key))
+            line.has_gap = False
+            if not line.sender and (message := self._read_message(key)):
+                line.sender = message.sender
+        self._lines[prefix] = line
+        room = line.window - len(queued)
+        # Topics have no sender. Their handlers get one message at a time.
+        if room > 0 and line.sender and not line.has_gap:
+            start = f"{queued[-1].key}\0"
+            for row in self._group.machine.kv_range(
+                prefix=prefix, start=start, ns=AGENT_MESSAGES, limit=room
+            ):
+                if waits(row.value):
+                    schedule.add(name, row.key, AT_ONCE_MS)
+                    follower = schedule.get(name, row.key)
+                    follower.follows = str(queued[-1].key)
+                    queued.append(follower)
+        return queued
 
-    def _set_head(self, line: str, key: str) -> None:
-        self._heads[line] = key
-        if line not in self._senders and (message := self._read_message(key)):
-            self._senders[line] = message.sender
+    def _cut(self, key: str) -> None:
+        """Withdraw the messages behind this one. Their turns then do nothing."""
+        if (line := self._lines.get(line_of(key))) is not None:
+            line.window = 1
+            while line.queued and str(line.queued[-1].key) > key:
+                follower = line.queued.pop()
+                self.schedule.remove(follower.name, follower.key)
+
+    def _load(self, name: str) -> None:
+        # After a takeover, all that may have shared a commit on the last host become suspects.
+        super()._load(name)
+        for key in list(self.schedule.keys(name)):
+            self._fill(name, line_of(str(key)))
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
         found: dict[Key, int] = {}
@@ -160,7 +229,6 @@ class DurableMessages(Deliveries):
             line = line_of(page[0].key)
             key = self._next(line)
             if key is not None:
-                self._set_head(line, key)
                 found[key] = AT_ONCE_MS
             start = line[:-1] + NEXT_AGENT
         return found
@@ -173,6 +241,13 @@ class DurableMessages(Deliveries):
 
     def _due(self, name: str, key: Key) -> int | None:
         return None if self._read_message(key) is None else AT_ONCE_MS
+
+    def _is_handled(self, key: Key) -> bool:
+        """Return whether a message is no longer pending, at least in the commit that is."""
+        turn = self._handling.get(str(key))
+        if turn is not None and turn.phase is HELD and turn.buffer and turn.buffer.has_writes:
+            return True
+        return self._read_message(key) is None
 
     # --- order with other messages ----------------------------------------------------------------
 
@@ -187,15 +262,21 @@ class DurableMessages(Deliveries):
         message.options = {**message.options, BEHIND: [last_key, 0]}
         if self._group.applied_index < index:
             return _waiting_turn(self._catch_up)
-        key = last_key and self._next(line_of(last_key))
-        if not key or key > last_key:
+        queued = self._fill(name, line_of(last_key)) if last_key else ()
+        self._check_soon()
+        delivery = next((one for one in queued if not self._is_handled(one.key)), None)
+        if delivery is None:  # more of the line is scheduled when the pending commit has ended
+            is_cut_short = activation.sharing.pending and queued and str(queued[-1].key) < last_key
+            return _waiting_turn(lambda _: asyncio.sleep(0)) if is_cut_short else None
+        key = str(delivery.key)
+        if key > last_key:
             return None
         if older := self._take_older(activation, key, message):
             return older
-        self._add_next(name, line_of(key))
-        delivery = self.schedule.get(name, key)
         if delivery.failures or delivery.undelivered or delivery.guard or delivery.suspect:
             return None
+        if delivery.message is not None and activation.turn_of(delivery.message):
+            return _waiting_turn(lambda _: asyncio.sleep(0))  # it has failed behind a commit
         if delivery.message is None:
             delivery.running = True
             self._begin(delivery, is_next=True)
@@ -232,12 +313,34 @@ class DurableMessages(Deliveries):
         successor = self._group.machine.agent(dead_sender)
         successors_line = successor and line_of(key_of(name, successor.life, 0, 0))
         for key in map(str, self.schedule.keys(name)):
-            line = line_of(key)
-            if self._senders.get(line) == dead_sender and line != successors_line:
-                return f"{line}{LAST_IN_LINE}"
+            prefix = line_of(key)
+            line, is_normal = self._lines.get(prefix), "." not in key.split("*")[1]
+            if line and line.sender == dead_sender and is_normal and prefix != successors_line:
+                return f"{prefix}{LAST_IN_LINE}"
         return ""
 
     # --- handling ---------------------------------------------------------------------------------
+
+    def _enqueue(self, delivery: Delivery, activation: Activation, message: Message) -> int:
+        stored = self._read_message(delivery.key)
+        if stored is not None and stored.sender:
+            options, method = stored.options or {}, activation.cls.methods.get(stored.method)
+            if "priority" in options:
+                message.options = {"priority": options["priority"]}
+            is_plain = method and not (method.durable or method.shared or "request_id" in options)
+            message.is_stored = bool(is_plain and not (delivery.guard or delivery.why_dead))
+        limit = super()._enqueue(delivery, activation, message)
+        is_bounded = activation.cls.limits_mailbox or not (stored and stored.sender)
+        return limit if is_bounded else WINDOW_TELLS_MAX
+
+    def _may_start(self, delivery: Delivery) -> bool:
+        if not self.schedule.has(delivery):
+            return False
+        if delivery.follows and not self._is_handled(delivery.follows):
+            self._cut(delivery.follows)
+            return False
+        delivery.follows = ""
+        return not self._is_handled(delivery.key)
 
     async def _run(self, delivery: Delivery, agent: AgentHooks) -> None:
         turn = current_turn.get()
@@ -254,33 +357,42 @@ class DurableMessages(Deliveries):
             buffer.add_row(DEAD, dead_key(message, key), activation.record.kind.encode())
             buffer.add_row(AGENT_MESSAGES, key, message._replace(why=delivery.why_dead).encode())
             return
+        message = message._replace(body=loaded(self._group.machine, message.body))
+        may_get_method = not message.is_default and message.method not in activation.cls.methods
         if hook := hook_of(key, message):
             await _call_hook(turn, agent, hook, message, delivery.failures)
         elif _must_wait(activation, delivery, message):
             raise NotCommitted(f"{message.method} waits for a host with suitable code")
-        elif message.method not in activation.cls.methods and self._is_recent(message):
+        elif may_get_method and self._is_recent(message):
             raise NotCommitted(
                 f"the agent has no method {message.method!r}; waiting for a deployment that adds it"
             )
         else:
             await _call_method(turn, agent, key, message)
         buffer.add_row(AGENT_MESSAGES, key, None)
+        self._handling[key] = turn
+        if activation.host.now() - turn.started_at > SLOW_S:
+            self._cut(key)
+        elif (line := self._lines.get(line_of(key))) and line.window < WINDOW_TELLS_MAX:
+            line.window += 1
 
     def _is_recent(self, message: DurableMessage) -> bool:
         return self.now_ms() - message.at_ms < NOBODY_S * 1000
 
     def _refresh(self, delivery: Delivery) -> None:
+        key = str(delivery.key)
+        self._handling.pop(key, None)
         had = self.schedule.has(delivery)
         super()._refresh(delivery)
-        if had and not self.schedule.has(delivery):
-            key = str(delivery.key)
+        if self.schedule.has(delivery):
+            self._cut(key)
+        elif had:
             self._handled.append(key)
-            self._heads.pop(line_of(key), None)
             if len(self._handled) >= HANDLED_ROWS:
                 self._forget_handled()
-            self._add_next(delivery.name, line_of(key))
-            if line_of(key) not in self._heads:
-                self._senders.pop(line_of(key), None)
+            line = self._lines.get(line_of(key))
+            if line is None or not line.queued or line.queued[-1].key not in self._handling:
+                self._fill(delivery.name, line_of(key))
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         message = self._read_message(delivery.key)
@@ -296,10 +408,9 @@ class DurableMessages(Deliveries):
         """Delete handled messages periodically, and start the leader's cleanup."""
         if self._handled:
             self._forget_handled()
-        if len(self._heads) > 2 * len(self.schedule):  # some agents have left this host
-            heads, keys = self._heads.items(), self.schedule.keys
-            self._heads = {line: key for line, key in heads if key in keys(target_of(key))}
-            self._senders = {line: self._senders.get(line, "") for line in self._heads}
+        if len(self._lines) > 2 * len(self.schedule):  # some agents have left this host
+            lines, has = self._lines.items(), self.schedule.has
+            self._lines = {prefix: line for prefix, line in lines if any(map(has, line.queued))}
         if self._group.leads and not self._tidying:
             self._tidying = True
             self._spawn(self._tidy(), "clean up messages")
@@ -331,23 +442,28 @@ class DurableMessages(Deliveries):
             start = ""
             while page := self._group.machine.kv_range(start=start, ns=AGENT_MESSAGES, limit=1):
                 name = target_of(page[0].key)
-                await self._tidy_messages(name, self._group.machine.agent(name) is not None)
+                await self._tidy_messages(name)
                 start = f"{name}{NEXT_AGENT}"
                 await asyncio.sleep(0)
             await self._tidy_dead()
         finally:
             self._tidying = False
 
-    async def _tidy_messages(self, name: str, lives: bool) -> None:
-        over: list[str] = []
-        for row in self._group.machine.kv_rows(f"{name}*", AGENT_MESSAGES, step=PAGE_ROWS):
+    async def _tidy_messages(self, name: str) -> None:
+        machine, over, failure = self._group.machine, list[str](), ""
+        for row in machine.kv_rows(f"{name}*", AGENT_MESSAGES, step=PAGE_ROWS):
             message = read_message(row.value)
+            if message and message.start and not (message.why or failure or machine.agent(name)):
+                try:
+                    await self._start(name, message.start)
+                except QuorateError as error:
+                    failure = f", and cannot be started: {error}"[:WHY_CHARS_MAX]
             if message is None:
                 over.append(row.key)
-            elif lives:
+            elif machine.agent(name) is not None:
                 break
             elif not message.why and not self._is_recent(message):
-                await self._dead_letter(row, message, f"agent {name!r} does not exist")
+                await self._dead_letter(row, message, f"agent {name!r} does not exist{failure}")
             if len(over) == HANDLED_ROWS:
                 break
         await self._delete(over)
@@ -382,10 +498,11 @@ class DurableMessages(Deliveries):
             if not (dead := self._read_dead(row.key)):
                 await self._delete((), (row.key,))
                 continue
-            record, _ = dead
+            record, message = dead
             key = record.key
             owner = owner_of(group, target_of(key), read_stamped(row.value)[1])
-            sizes[owner] += durable_message.DEAD_OVERHEAD_BYTES + len(record.value)
+            large_bytes = size_of(message.body) - len(message.body)
+            sizes[owner] += durable_message.DEAD_OVERHEAD_BYTES + len(record.value) + large_bytes
             if sizes[owner] <= durable_message.DEAD_BYTES_MAX:
                 continue
             command = commands.txn(
@@ -433,7 +550,8 @@ class DurableMessages(Deliveries):
         letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
         # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
         id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
-        return RetryableLetter.of(letter, id_, message.body, partial(self._again, listed))
+        body = loaded(self._group.machine, message.body)
+        return RetryableLetter.of(letter, id_, body, partial(self._again, listed))
 
     async def _again(self, listed: str) -> None:
         key = listed.partition("*")[2]
@@ -470,9 +588,14 @@ def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessag
     if delivery.has_no_code:
         delivery.has_no_code = False
         return False
+    args, kwargs = decode_call(stored.body)
+    method = activation.cls.methods.get(stored.method)
+    is_usual = method and len(args) in method.taken_counts
+    if is_usual and not (kwargs or stored.min_version or activation.mailbox.parked):
+        return False
     sender = Sender(stored.host, stored.sender, stored.epoch)
     stand_in = Message("call", stored.method, {MIN_VERSION: stored.min_version}, sender)
-    stand_in.args, stand_in.kwargs = decode_call(stored.body)
+    stand_in.args, stand_in.kwargs = args, kwargs
 
     async def resume(_: AgentHooks) -> None:
         assert stand_in.options is not None
@@ -486,24 +609,46 @@ def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessag
     return is_parked or activation.host.parks(activation, stand_in)
 
 
-async def _call_method(turn: Turn, agent: AgentHooks, key: str, message: DurableMessage) -> None:
-    activation = activation_of(turn)
-    turn.message.sender = Sender(message.host, message.sender, message.epoch)
-    turn.message.level = message.level
-    method = activation.cls.method(message.method)
-    turn.message.options = {MIN_VERSION: message.min_version}  # for the run that it may start
-    args, kwargs = decode_call(message.body)
+async def _call_method(turn: Turn, agent: AgentHooks, key: str, stored: DurableMessage) -> None:
+    activation, message = activation_of(turn), turn.message
+    method = activation.cls.method(stored.method)
+    options = {**(stored.options or {}), MIN_VERSION: stored.min_version}
+    sender = Sender(stored.host, stored.sender, stored.epoch)
+    if method.shared and stored.is_default:
+        tell = Message("tell", stored.method, {**options, CARRIED: stored.carried}, sender)
+        tell.body, tell.came_at = stored.body, turn.started_at
+        turn.on_closed.append(partial(_start_shared, turn, tell, method))
+        return
+    message.sender, message.level, message.options = sender, stored.level, options
+    args, kwargs = message.args, message.kwargs = decode_call(stored.body)
+    request_id, fingerprint = options.get("request_id"), b""
+    if request_id:
+        until = activation.host.now() + COMMIT_TIMEOUT_S
+        first = await activation.state.once().find(request_id, stored.method, method.names, until)
+        if not method.durable:
+            fingerprint = check_request(activation, message, method, first)
+        if first is not None:
+            return
     if method.signature is not None:
         args, kwargs = method.signature.read(args, kwargs)
     if method.durable is None:
-        turn.message.timing = method.timing
+        message.timing = method.timing
         turn.advance(RUNNING)
         if method.timeout_s is not None:
             turn.until = turn.started_at + method.timeout_s
-    with working(activation, method.name, message.carried, fitting_id(key)):
+    with working(activation, method.name, stored.carried, request_id or fitting_id(key)):
         answer = method.function(agent, *args, **kwargs)
         if method.waits:
-            await answer
+            answer = await answer
+    if request_id:
+        activation.state.once().keep(request_id, answer, turn, fingerprint)
+
+
+def _start_shared(turn: Turn, tell: Message, method: Method) -> None:
+    """Start a `@shared` method once its tell is removed. It has no commit, and may run for long."""
+    activation = activation_of(turn)
+    if turn.closed_in is COMMITTED:
+        activation.host.start_shared(activation, tell, method)
 
 
 async def _call_hook(

@@ -28,6 +28,8 @@ class FairQueue:
         self.running = 0
         self._due: dict[str, deque[Delivery]] = {}
         self._running: dict[str, int] = {}
+        self._limits: dict[str, int] = {}
+        """Agent with running deliveries -> how many it may have."""
         self._slots: dict[str, float] = {}
         """Agent -> when it took its slot."""
         self._need_slot: deque[str] = deque()
@@ -51,7 +53,7 @@ class FairQueue:
         """Return the next delivery that may start, or None. Call `started` if it does start."""
         while self._admitted:
             name = self._admitted[0]
-            if name in self._due and self._running.get(name, 0) < AGENT_DELIVERIES_MAX:
+            if name in self._due and self._running.get(name, 0) < self._limits.get(name, 1):
                 return self._pop_of(name)
             self._admitted.popleft()
         while self._need_slot and len(self._slots) < STARTING_AGENTS_MAX:
@@ -67,8 +69,9 @@ class FairQueue:
             del self._due[name]
         return delivery
 
-    def started(self, name: str, now: float) -> None:
-        """Record that a delivery is in the agent's mailbox."""
+    def started(self, name: str, now: float, limit: int = AGENT_DELIVERIES_MAX) -> None:
+        """Record that a delivery is in the agent's mailbox, which takes `limit` of them."""
+        self._limits[name] = limit
         if name not in self._running:
             self._slots[name] = now
         self._running[name] = self._running.get(name, 0) + 1
@@ -80,7 +83,7 @@ class FairQueue:
         self.running -= 1
         self._running[name] -= 1
         if not self._running[name]:
-            del self._running[name]
+            del self._running[name], self._limits[name]
         if name in self._due:
             self._admitted.append(name)
 
