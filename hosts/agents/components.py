@@ -19,6 +19,7 @@ from quorate.hosts.agents.activation.activations import Activations
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.api.peer_requests import AgentRpc
+from quorate.hosts.agents.api.stored_starts import start_stored
 from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
@@ -202,7 +203,9 @@ class AgentComponents:
         )
         self.timers = Timers(context)
         self.reminders = Reminders(context, this_host)
-        self.durable_messages = DurableMessages(context, this_host)
+        self.durable_messages = DurableMessages(
+            context, this_host, lambda name, start: start_stored(self.agents, name, start)
+        )
         self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(context)
         self.run_index = RunIndex(context.group)

@@ -208,7 +208,7 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
         check_durable(agent.name, method.__name__)
         options: dict[str, Any] = message.options or {}
         asked = options.get("request_id", "")
-        if message.kind == "call":  # an exactly-once tell: a redelivery is the same run
+        if message.kind == "call" and not asked:  # a stored tell: a redelivery is the same run
             asked = blake2b(message.method.encode(), digest_size=10).hexdigest()
         if asked and manner_of(method).own_ids:
             asked = fitting_id(f"{agent.name}/{agent.life}/{asked}")

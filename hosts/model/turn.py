@@ -25,6 +25,8 @@ Mark = list[Any]
 class Writes(Protocol):
     """The buffered writes of a turn: see `state/buffer.py`."""
 
+    done: bool
+
     @property
     def has_writes(self) -> bool: ...
     def commit(self, until: float, marks: list[Mark], /) -> Awaitable[object]: ...
@@ -88,8 +90,10 @@ class Turn:
     """The shared commit that was pending when this turn closed. Its tasks' reads wait for it."""
     # Subscripted factories would slow every turn.
     marks: list[Mark] = field(default_factory=list)
-    recipients: dict[str, None] | None = None
-    """The agents to which its commit sends a stored tell."""
+    recipients: dict[str, list[Any]] | None = None
+    """Each agent to which its commit sends a stored tell -> the tells that an ask would release."""
+    jobs: dict[tuple[str, str], Any] | None = None
+    """The jobs that it has added to its commit, by queue and ID."""
     on_closed: list[Callable[[], object]] = field(default_factory=list)
     """Called when the turn is over, however it ended."""
     phase: Phase = PREPARING
@@ -111,7 +115,8 @@ class Turn:
     @property
     def can_write(self) -> bool:
         """Whether something can still be added to its commit."""
-        return not self.shared and self.phase in (PREPARING, RUNNING, RETURNED)
+        is_open = not self.shared and self.phase in (PREPARING, RUNNING, RETURNED)
+        return is_open and not (self.buffer and self.buffer.done)
 
     @property
     def is_committing(self) -> bool:

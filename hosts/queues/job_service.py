@@ -398,7 +398,9 @@ class Jobs:
         stored = machine.jobs.get(queue, id_)
         if stored is None and (row := machine.kv_get(outbox_key(queue, id_), OUTBOX)) is not None:
             _, data, options = read_job(row)
-            return JobRow(0, 0, key=options.key if options else ""), data
+            return JobRow(
+                0, 0, options and options.carried, key=options.key if options else ""
+            ), data
         return stored
 
     async def get(self, left_s: float, queue: str, id_: str) -> View:
@@ -408,6 +410,11 @@ class Jobs:
             raise _not_found(queue, id_)
         rules = machine.jobs.rules(queue).of_stage(stored[0].stage)
         return self._view(queue, id_, *stored) | {"on": rules.on, "tries": rules.tries}
+
+    async def known(self, left_s: float, queue: str, ids: Iterable[str]) -> list[View]:
+        """Return those of the jobs that exist, with a linearizable read."""
+        await self._group.read_point("linearizable", left_s)
+        return [self._view(queue, id_, *job) for id_ in ids if (job := self._find(queue, id_))]
 
     async def ended(self, queue: str, id_: str) -> View:
         """Wait until a job is done or dead-lettered, and return it. Raises `NotFound`."""

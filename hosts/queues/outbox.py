@@ -8,11 +8,11 @@ leader sends it for whatever remains. A job stays in the outbox while its queue 
 from __future__ import annotations
 
 import asyncio
+import heapq
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 
 from quorate.core import codec
@@ -22,15 +22,18 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
 from quorate.core.tasks import start_task
-from quorate.hosts.agents.activation.activation import activation_of
+from quorate.core.version import SAFE_DEFAULTS_VERSION
+from quorate.hosts.agents.activation.activation import activation_of, strong_turn
+from quorate.hosts.agents.messaging.options import DELIVERIES
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
+from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
 from quorate.hosts.model.leader_task import LeaderTask
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.model.turn import PendingCommit, Turn, current_turn
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, View, encode_options
-from quorate.hosts.queues.writes import read_job, size_of_job
+from quorate.hosts.queues.writes import position_of, read_job, size_of_job
 
 if TYPE_CHECKING:
     from quorate.hosts.model.context import AgentContext
@@ -39,12 +42,15 @@ T = TypeVar("T")
 PAGE_ROWS: Final = 16
 
 
-def committing_turn(delivery: str | None) -> Turn | None:
+def committing_turn(delivery: str | None, jobs: Jobs) -> Turn | None:
     """Return the turn whose commit carries a job with this `delivery`, or None to put it now."""
     if delivery is None:
-        return None
+        turn = strong_turn()
+        return turn if turn and activation_of(turn).host.services.job_outbox.jobs is jobs else None
+    if delivery not in DELIVERIES:
+        raise UsageError(f"delivery={delivery!r:.60}: use one of {', '.join(DELIVERIES)}")
     if delivery != "exactly_once":
-        raise UsageError(f'delivery={delivery!r:.60}: use "exactly_once", or omit it')
+        return None
     turn = current_turn.get()
     if turn is None or not turn.can_write:
         return None
@@ -106,7 +112,7 @@ class JobOutbox(LeaderTask):
 
     def __init__(self, context: AgentContext, jobs: Jobs) -> None:
         super().__init__(context, "the outbox of jobs")
-        self._jobs = jobs
+        self.jobs = jobs
         self._number = 0
         self._due: dict[str, None] = {}
         """The queues for which turns of this host have just committed jobs."""
@@ -117,20 +123,26 @@ class JobOutbox(LeaderTask):
         """Return the given options that the queue lacks, because it was deleted."""
         return self._group.machine.jobs.unset(queue, given)
 
+    @property
+    def takes_ids(self) -> bool:
+        """Whether a job with the caller's own ID can be part of a commit."""
+        return self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
+
     def add(
         self,
         turn: Turn,
         ref: QueueRef,
-        values: Sequence[bytes],
-        stored: Sequence[bytes],
+        jobs: Sequence[tuple[str | None, bytes, bytes]],
         options: PutOptions,
+        *,
+        is_releasable: bool,
     ) -> list[Job[Any]]:
         """Add jobs to a turn's commit. After an error, none has been added.
 
-        `stored` has the values, with a reference in place of each large one.
+        A job is its own ID if it has one, its value, and the value or its reference.
         """
         holder = activation_of(turn)
-        if ref.jobs is not self._jobs:
+        if ref.jobs is not self.jobs:
             raise UsageError(
                 f"queue {ref.name!r}: only a handle of the agent's own host can put a job with "
                 "the turn's commit; use self.agents.queue()"
@@ -138,27 +150,35 @@ class JobOutbox(LeaderTask):
         if holder.degraded:
             raise NoQuorum(f"agent {holder.name!r}: without a majority a turn cannot commit a job")
         encoded = encode_options(options)
-        if self._room(ref.name) < len(values):
+        if jobs and self._room(ref.name) < len(jobs):
             raise checks.full(ref.name)
-        views: list[View] = [{"id": self._id(), "data": one, "key": options.key} for one in values]
-        rows = [
-            (outbox_key(ref.name, one["id"]), codec.dumps([data, encoded]))
-            for one, data in zip(views, stored, strict=True)
-        ]
+        rows, added = list[tuple[str, bytes]](), list[_TurnJob[Any]]()
+        for own_id, value, stored in jobs:
+            position = self._id()
+            view: View = {"id": own_id or position, "data": value, "key": options.key}
+            key = outbox_key(ref.name, view["id"])
+            rows.append((key, codec.dumps([stored, encoded, *([position] if own_id else ())])))
+            outgoing = Outgoing(key, partial(self._send_soon, ref.name))
+            if is_reference(stored):
+                outgoing.prepare = partial(_add_upload, stored)
+            view["carried"] = options.carried
+            added.append(_TurnJob(ref, view, turn, outgoing, is_releasable))
         buffer = holder.state.begin(turn)
         buffer.tell_all(rows, OUTBOX)
-        buffer.uploads += tuple(filter(is_reference, stored))
-        turn.on_closed.append(partial(self._send_soon, ref.name))
-        return [_TurnJob(ref, one, turn) for one in views]
+        buffer.outgoing += (job.outgoing for job in added)
+        buffer.commits_alone |= any(job.outgoing.prepare for job in added)
+        turn.jobs = turn.jobs or {}
+        turn.jobs.update(((ref.name, job.id), job) for job in added)
+        return [*added]
 
     def _id(self) -> str:
-        """Return a new ID. The outbox is read in ID order, which is the order of the puts."""
+        """Return a new ID or position. These sort in the order of the puts."""
         group = self._group
         self._number = (self._number + 1) % 2**32
         return f"{group.time.now_ms():011x}{self._number:08x}{group.rng.getrandbits(64):016x}"
 
     def _room(self, queue: str) -> int:
-        figures = self._jobs.writes.figures(queue)
+        figures = self.jobs.writes.figures(queue)
         return self._group.machine.jobs.rules(queue).jobs_max - figures["depth"] - figures["failed"]
 
     # --- from the outbox into the queue -----------------------------------------------------------
@@ -199,13 +219,13 @@ class JobOutbox(LeaderTask):
     async def _send(self, queue: str) -> int:
         """Move the first jobs of a queue's outbox with one command, and return their number."""
         if jobs := self._first(queue, min(self._room(queue), JOBS_MAX)):
-            await self._jobs.deliver(CALL_S, queue, jobs)
+            await self.jobs.deliver(CALL_S, queue, jobs)
         return len(jobs)
 
     def _first(self, queue: str, count: int) -> list[NewJob]:
         jobs, size_bytes = list[NewJob](), 0
         rows = self._group.machine.kv_rows(outbox_key(queue, ""), OUTBOX, step=PAGE_ROWS)
-        for job in map(read_job, islice(rows, max(0, count))):
+        for job in map(read_job, heapq.nsmallest(count, rows, key=position_of)):
             size_bytes += size_of_job(job)
             if size_bytes > BYTES_MAX:
                 break
@@ -224,24 +244,59 @@ class JobOutbox(LeaderTask):
             await asyncio.gather(self._sending, return_exceptions=True)
 
 
+async def _add_upload(reference: bytes, buffer: TurnBuffer) -> None:
+    buffer.uploads += (reference,)
+
+
+def uncommitted_job(queue: str, id_: str) -> Job[Any] | None:
+    """Return the job with this ID if the running turn has put it."""
+    turn = current_turn.get()
+    return turn.jobs.get((queue, id_)) if turn and turn.jobs and turn.can_write else None
+
+
 class _TurnJob(Job[T]):
-    """A job that exists only once its turn has committed."""
+    """A job that exists only once its turn has committed, or has released it by awaiting it."""
 
-    def __init__(self, ref: QueueRef, view: View, turn: Turn) -> None:
+    def __init__(
+        self, ref: QueueRef, view: View, turn: Turn, outgoing: Outgoing, is_releasable: bool
+    ) -> None:
         super().__init__(ref, view)
+        self.outgoing = outgoing
         self._turn = turn
+        self._is_releasable = is_releasable
+        self._release: PendingCommit | None = None
 
-    def _check_turn_ended(self) -> None:
-        if not self._turn.closed:
+    def _take_from_turn(self) -> bool:
+        """Return whether the job can still be taken out of its turn's commit."""
+        turn = self._turn
+        if not turn.can_write:
+            return False
+        if not self._is_releasable:
             raise UsageError(
                 f"job {self.id!r} does not exist until its turn commits: keep its ID, and use "
                 "the job after the turn"
             )
+        assert turn.jobs is not None
+        return turn.jobs.pop((self._ref.name, self.id), None) is not None
+
+    async def _wait_for_commit(self) -> None:
+        turn = self._turn
+        if self._release is None and not (turn.closed or turn.can_write):
+            closed = asyncio.Event()
+            turn.on_closed.append(closed.set)
+            await closed.wait()
+        if (commit := self._release or turn.held_by) is not None:
+            await commit.ended.wait()
 
     def __await__(self) -> Generator[Any, None, Any]:
-        self._check_turn_ended()
-        return super().__await__()
+        if self._take_from_turn():
+            self._release = activation_of(self._turn).sharing.release(self._turn, [self.outgoing])
+        yield from self._wait_for_commit().__await__()
+        return (yield from super().__await__())
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
-        self._check_turn_ended()
-        await super().cancel(**change)
+        if self._take_from_turn():
+            activation_of(self._turn).state.begin(self._turn).take_back([self.outgoing])
+        else:
+            await self._wait_for_commit()
+            await super().cancel(**change)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeV
 
 from quorate.core import tracing, typed
 from quorate.core.acting_instance import acting_instance, refuse_if_replaced
-from quorate.core.background_calls import call_context
+from quorate.core.background_calls import call_context, wait_for_earlier_turns
 from quorate.core.codec import canonical
 from quorate.core.errors import (
     LockLost,
@@ -37,11 +37,18 @@ from quorate.core.typed import V, check_type
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.agents.runs.call_scopes import is_replaying
 from quorate.hosts.model.durable_message import retry_fields
+from quorate.hosts.model.hooks import Delivery
 from quorate.hosts.model.repeated_attempts import warn_if_repeated, warn_of_replay
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
-from quorate.hosts.queues.outbox import JobOutbox, RunJob, committing_turn, put_in_run
+from quorate.hosts.queues.outbox import (
+    JobOutbox,
+    RunJob,
+    committing_turn,
+    put_in_run,
+    uncommitted_job,
+)
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.worker_messages import (
     PutOptions,
@@ -169,7 +176,7 @@ class Queue(Generic[V]):
         delay: float = 0,
         key: str | None = None,
         expires: float | None = None,
-        delivery: Literal["exactly_once"] | None = None,
+        delivery: Delivery | None = None,
         **change: Unpack[WriteKeywords],
     ) -> Job[V]:
         """Add a job, and wait until a majority of the hosts has it on disk.
@@ -181,10 +188,9 @@ class Queue(Generic[V]):
             key: Groups jobs, for example by tenant. The keys of a queue take turns, and the
                 queue's `key_limit` limits how many jobs of one key run at once.
             expires: Seconds from now within which a worker must start the job. Otherwise it fails.
-            delivery: With `"exactly_once"`, a job put in an agent's turn is enqueued if and only
-                if the turn commits. The call then takes no `request_id`, and the job can be
-                awaited or cancelled only after the turn. In the body or a step of a run, the job is
-                enqueued once, however often the code is replayed or retried.
+            delivery: By default, a job put in an agent's strong turn is enqueued if the turn
+                commits, or awaits the job. `"exactly_once"` makes it part of any turn's commit,
+                and it cannot be awaited before that. `"at_most_once"` enqueues it now.
             **change: `timeout` in seconds, `request_id` and `retry`. The request ID becomes the
                 job's ID. While that job is kept, repeating the `put` creates no new one.
 
@@ -201,14 +207,16 @@ class Queue(Generic[V]):
         """
         data = self._encoded(value)
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
-        if (turn := committing_turn(delivery)) is not None:
-            return (await self._put_with(turn, [data], options, change))[0]
+        if (turn := committing_turn(delivery, self._jobs)) is not None:
+            return (await self._put_with(turn, {"": data}, options, delivery, change))[0]
         put = partial(self._put, data, options)
         if current_fence.get() is not None:
             put = partial(self._fenced, put)
         if delivery:
             warn_if_repeated(delivery, change)
-        if delivery and (sent := await put_in_run(self.name, [data], options, change, put)):
+        if delivery == "exactly_once" and (
+            sent := await put_in_run(self.name, [data], options, change, put)
+        ):
             return RunJob(self._ref, {"id": sent[0], "data": data, "key": key}, sent[1])
         return await put(change)
 
@@ -281,7 +289,7 @@ class Queue(Generic[V]):
         delay: float = 0,
         key: str | None = None,
         expires: float | None = None,
-        delivery: Literal["exactly_once"] | None = None,
+        delivery: Delivery | None = None,
         **change: Unpack[WriteKeywords],
     ) -> Sequence[Job[V]]:
         """Add one job for each value, in order, with one commit for up to 1,024 jobs.
@@ -313,12 +321,15 @@ class Queue(Generic[V]):
             raise UsageError("put_many() takes a list of values; use put() for a single value")
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         data = [self._encoded(value) for value in values]
-        if (turn := committing_turn(delivery)) is not None:
-            return await self._put_with(turn, data, options, change)
+        if (turn := committing_turn(delivery, self._jobs)) is not None:
+            by_suffix = {f":{at}": encoded for at, encoded in enumerate(data)}
+            return await self._put_with(turn, by_suffix, options, delivery, change)
         put = partial(self._fenced, partial(self._put_many, data, options))
         if delivery:
             warn_if_repeated(delivery, change)
-        if delivery and (sent := await put_in_run(self.name, data, options, change, put)):
+        if delivery == "exactly_once" and (
+            sent := await put_in_run(self.name, data, options, change, put)
+        ):
             id_, is_earlier = sent
             return [
                 RunJob(self._ref, {"id": f"{id_}:{at}", "data": encoded, "key": key}, is_earlier)
@@ -378,20 +389,41 @@ class Queue(Generic[V]):
             raise
 
     async def _put_with(
-        self, turn: Turn, values: Sequence[bytes], options: PutOptions, change: WriteKeywords
+        self,
+        turn: Turn,
+        values: dict[str, bytes],
+        options: PutOptions,
+        delivery: Delivery | None,
+        change: WriteKeywords,
     ) -> Sequence[Job[V]]:
-        """Add jobs to the commit of a turn."""
-        if change.get("request_id") is not None:
+        """Add jobs to the commit of a turn. `values` has each under the suffix of its ID."""
+        outbox: JobOutbox = activation_of(turn).host.services.job_outbox
+        left_s = self._transport.seconds(change.get("timeout"))
+        named, jobs = change.get("request_id"), dict[str, Job[V]]()
+        if named is not None and not outbox.takes_ids:
             raise UsageError(
-                f"queue {self.name!r}: a job that is committed with the turn takes no request ID; "
-                "pass request_id= to the call of the agent"
+                f"queue {self.name!r}: a job that is committed with the turn takes no request ID "
+                "until all hosts are upgraded"
             )
-        holder = activation_of(turn)
-        outbox: JobOutbox = holder.host.services.job_outbox
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
-        await self._declare_rules(self._transport.seconds(change.get("timeout")))
-        stored = [await self._ref.stored(data, change) for data in values]
-        return outbox.add(turn, self._ref, values, stored, options)
+        await self._declare_rules(left_s)
+        stored = {suffix: await self._ref.stored(data, change) for suffix, data in values.items()}
+        if named is not None:
+            options = self._with_fingerprint(list(values.values()), options, change)
+            await wait_for_earlier_turns()
+            ids = {checks.job_id(named + suffix): suffix for suffix in values}
+            for view in await outbox.jobs.known(left_s, self.name, ids):
+                jobs[ids[view["id"]]] = await self._stored_job(view, options, left_s)
+            for id_, suffix in ids.items():
+                if job := uncommitted_job(self.name, id_):
+                    if is_reused(job.carried, options.carried):
+                        raise reuse_error(f"queue {self.name!r}", id_)
+                    jobs[suffix] = job
+        new = [suffix for suffix in values if suffix not in jobs]
+        rows = [(named and named + suffix, values[suffix], stored[suffix]) for suffix in new]
+        added = outbox.add(turn, self._ref, rows, options, is_releasable=delivery is None)
+        jobs.update(zip(new, added, strict=True))
+        return [jobs[suffix] for suffix in values]
 
     def _encoded(self, value: V) -> bytes:
         what = f"a job of queue {self.name!r}"
@@ -516,6 +548,8 @@ class Queue(Generic[V]):
             NotFound: The job does not exist or has expired.
             Unavailable: The cluster did not answer in time.
         """
+        if job := uncommitted_job(self.name, id):
+            return job
         ref, read = (
             self._ref,
             partial(self._jobs.get, self._transport.seconds(timeout), self.name, id),

@@ -42,8 +42,14 @@ def _size_of_command(declared: dict[str, Any] | None) -> int:
 
 def read_job(row: KvRecord) -> NewJob:
     """Decode a row of the outbox."""
-    data, options = codec.loads(read_stamped(row.value)[1] or b"")
+    data, options, *_ = codec.loads(read_stamped(row.value)[1] or b"")
     return row.key.partition("*")[2], data, Options(*options) if options else None
+
+
+def position_of(row: KvRecord) -> str:
+    """Return what orders a row of the outbox: its ID, unless the caller has chosen that."""
+    _, _, *position = codec.loads(read_stamped(row.value)[1] or b"")
+    return position[0] if position else row.key.partition("*")[2]
 
 
 class Writes:

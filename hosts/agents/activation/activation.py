@@ -410,7 +410,7 @@ class Activation:
 
     def on_commit_ended(self, error: QuorateError | None) -> None:
         """Forget the shared commit. If it failed, stop the turn that may have read its writes."""
-        self.sharing.pending = None
+        self.sharing.advance(error)
         self.last_active = self.host.now()
         turn = self.turn
         if error is not None and turn is not None and turn.earlier_commit is not None:
@@ -609,6 +609,15 @@ class Activation:
             "degraded": self.degraded,
             "paused": self.paused,
         }
+
+
+def strong_turn() -> Turn | None:
+    """Return the running turn if its tells and jobs are part of its commit by default."""
+    turn = current_turn.get()
+    if turn is None or not turn.can_write or STREAM in (turn.message.options or ()):
+        return None
+    activation = activation_of(turn)
+    return turn if not activation.anonymous and activation.state.is_strong else None
 
 
 def activation_of(turn: Turn) -> Activation:

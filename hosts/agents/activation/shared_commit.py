@@ -16,7 +16,7 @@ from quorate.core.tasks import start_task
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
 from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
-from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
 from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import FOLLOWS, Message
@@ -32,6 +32,7 @@ class CommitOwner(BusyAgent, OutboxOwner, Protocol):
 
     state: Any
     outbox: Outbox
+    sharing: CommitSharing
 
     async def commit(self, turn: Turn, latest: float) -> None: ...
     def reply(self, message: Message, ok: bool, value: object) -> None: ...
@@ -44,6 +45,8 @@ class CommitSharing:
 
     _owner: CommitOwner
     pending: SharedCommit | None = None
+    _following: SharedCommit | None = None
+    """Has what the running turn has released while `pending` was in flight."""
     is_off: bool = False
     """Whether no new commit is shared, because the agent has told a bounded mailbox."""
     flood: FloodDetector | None = None
@@ -72,6 +75,35 @@ class CommitSharing:
         if self.pending is not None:
             self.pending.sealed.set()
 
+    def release(self, turn: Turn, outgoing: list[Outgoing], recipient: str = "") -> SharedCommit:
+        """Commit tells or a job of the running turn now, whatever becomes of the turn.
+
+        The turn's later messages wait for that commit, and the turn fails with it.
+        """
+        commit = self._following or self.pending
+        if commit is None or (commit is self.pending and commit.sealed.is_set()):
+            commit = SharedCommit(self._owner, turn, 0.0, 0, self._on_committed)
+            if self.pending is None:
+                self.pending = commit
+            else:
+                self._following = commit
+        commit.buffer.rows += self._owner.state.begin(turn).take_back(outgoing)
+        commit.buffer.outgoing += outgoing
+        commit.turn.until = math.inf
+        if recipient:
+            commit.turn.recipients = {**(commit.turn.recipients or {}), recipient: []}
+        turn.earlier_commit = commit
+        self.hurry()
+        return commit
+
+    def advance(self, error: QuorateError | None) -> None:
+        """Forget the commit that has ended. One that follows it fails with it."""
+        self.pending, self._following = self._following, None
+        if self.pending is not None and error is not None:
+            self.pending.task.cancel()
+            self.pending.end(error)
+        self.hurry()
+
     async def join(self, turn: Turn) -> bool:
         """Add a turn's writes to a shared commit, or return False once it can commit alone.
 
@@ -81,7 +113,7 @@ class CommitSharing:
         buffer = owner.state.begin(turn)
         buffer.done = True
         is_allowed = self._may_share(turn)
-        if (pending := self.pending) is not None:
+        while (pending := self.pending) is not None:
             is_open = is_allowed and owner.holds and not pending.sealed.is_set()
             if is_open and owner.state.can_share(buffer, pending.buffer):
                 pending.absorb(turn)
@@ -147,6 +179,7 @@ class SharedCommit:
         self.is_for_stored = first.message.is_stored and not activation.cls.cls.share_commits
         """Whether only stored tells may see its writes, because they would all be repeated."""
         self._on_committed = on_committed
+        self._earlier = activation.sharing.pending
         self.turn = Turn(activation, first.message, first.started_at, shared=False)
         """Stands for all the turns in the commit."""
         self.turn.advance(RETURNED)
@@ -186,6 +219,9 @@ class SharedCommit:
         await self.ended.wait()
 
     async def _commit(self) -> None:
+        if self._earlier is not None:
+            await self._earlier.ended.wait()
+            self._earlier = None
         await self.sealed.wait()
         now = self._activation.host.now
         began = now()

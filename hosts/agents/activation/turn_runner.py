@@ -296,7 +296,7 @@ async def run_method(
             until = activation.host.now() + COMMIT_TIMEOUT_S
             first = await activation.state.once().find(request_id, message.method, names, until)
             if method and not method.durable and "kept_s" not in message.options:
-                fingerprint = _check_request(activation, message, method, first)
+                fingerprint = check_request(activation, message, method, first)
             if first is not None:
                 return first.value
 
@@ -334,7 +334,7 @@ async def run_method(
     return value
 
 
-def _check_request(
+def check_request(
     activation: Activation, message: Message, method: Method, first: Answer | None
 ) -> bytes:
     """Return the fingerprint of a call under the caller's own request ID. Raises `UsageError`."""

@@ -47,6 +47,7 @@ from quorate.hosts.agents.api import listing
 from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
 from quorate.hosts.agents.api.listing import AgentInfo, AgentPages
 from quorate.hosts.agents.api.start_plans import START_S, Blueprint
+from quorate.hosts.agents.api.stored_starts import encode_start
 from quorate.hosts.agents.directory.directory import PLACEMENT_WAIT_S, Location
 from quorate.hosts.agents.directory.history import AgentHistory
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, oldest_first
@@ -876,7 +877,8 @@ class Agents(PublicApi):
             left_s = max(0.0, until - self._now())
             await self.start(cls, name, on_conflict="use_existing", timeout=left_s, **start)
 
-        return AgentProxy(self._calls, name, None, KnownClass(methods, starts, kind))
+        known = KnownClass(methods, starts, kind, partial(encode_start, kind, start))
+        return AgentProxy(self._calls, name, None, known)
 
     @property
     def runs(self) -> Runs:

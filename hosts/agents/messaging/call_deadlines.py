@@ -16,6 +16,7 @@ from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import is_stoppable
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
+from quorate.hosts.model.message import TOLD
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -54,6 +55,8 @@ class CallDeadlines:
         if GUARANTEED in options:
             self._keepalive.watch(activation, message)
         if method is None:
+            return True
+        if method.streams and TOLD in options:  # nobody reads its items
             return True
         if method.durable is None and (method.streams != (STREAM in options) or "after" in options):
             how = "returns a stream: read it with `async for`"

@@ -227,8 +227,11 @@ class Calls:
         """
         if method in self._classes.checked:
             method = self._methods.check(target, method, args, kwargs, options)
-        if options is not None and options.get("delivery", "at_most_once") != "at_most_once":
-            self._own_loop.call(lambda: self.guaranteed.tell(target, method, args, kwargs, options))
+        delivery = options.get("delivery") if options else None
+        if delivery != "at_most_once" and (delivery or self.guaranteed.joins_commit(target)):
+            self._own_loop.call(
+                partial(self.guaranteed.tell, target, method, args, kwargs, options or {})
+            )
             return
         message = self._make("tell", target, method, args, kwargs, options)
         message.deadline = self.now() + TELL_KEPT_S
@@ -265,6 +268,9 @@ class Calls:
         activation = activation_of(turn)
         message.sender = Sender(self._host_id, activation.name, activation.epoch)
         activation.has_sent = True
+        if turn.recipients and kind == "ask" and turn.can_write and turn.recipients.get(target):
+            activation.sharing.release(turn, turn.recipients[target], target)
+            turn.recipients[target] = []
         if not activation.outbox.is_open(turn):
             activation.outbox.check_lease()
             message.held_in = turn

@@ -1,6 +1,7 @@
 """Tells with at-least-once or exactly-once delivery.
 
-An `exactly_once` tell from a turn that may write is a row in that turn's commit. The Raft group
+A tell from a strong turn, and an `exactly_once` tell from any turn that may write, is a row in that
+turn's commit. The Raft group
 keeps it until the receiving turn commits (see `reminders/durable_messages.py`). All other
 guaranteed tells wait in this host's memory, and are resent until the agent acknowledges them (see
 `tell_queues.py`). They are lost if this host dies.
@@ -27,20 +28,32 @@ from quorate.core.errors import (
     QuorateError,
     Stopped,
 )
+from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
+from quorate.core.machine.large_values import references_in, size_of
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
-from quorate.hosts.agents.activation.activation import activation_of
+from quorate.core.version import SAFE_DEFAULTS_VERSION
+from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.activation.outbox import FENCED
-from quorate.hosts.agents.activation.priority_mailbox import NORMAL, rank_of
+from quorate.hosts.agents.activation.priority_mailbox import NORMAL, rank_in, rank_of
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, letter_id
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, Starts, split_type_info
+from quorate.hosts.agents.messaging.proxy_types import (
+    KNOWN,
+    NO_TYPE_INFO,
+    Named,
+    ProxyTypeInfo,
+    Starts,
+    split_type_info,
+)
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
+from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
     RETRY,
+    TURN_RETRY,
     DurableMessage,
     key_of,
     line_of,
@@ -51,12 +64,13 @@ from quorate.hosts.model.message import (
     BEHIND,
     MESSAGE_BYTES,
     MIN_VERSION,
+    TOLD,
     WAITING_BYTES_MAX,
     Sender,
 )
 from quorate.hosts.model.names import home_of
 from quorate.hosts.model.repeated_attempts import warn_if_repeated
-from quorate.hosts.model.turn import COMMITTED, Turn, current_turn
+from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -112,8 +126,11 @@ class Keepalive:
 # --------------------------------------------------------------------------------------------------
 # Tells with at-least-once or exactly-once delivery.
 
-LINE_BYTES_MAX: Final = 64 << 20
+LINE_BYTES_MAX: Final = WAITING_BYTES_MAX
 """The approximate limit on the stored messages from one agent to another."""
+INLINE_BYTES_MAX: Final = 128 << 10
+"""Larger arguments of a stored tell are a large value, which its row refers to."""
+STORED_OPTIONS: Final = ("priority", "request_id", CALLER)
 STORED_BYTES_MAX: Final = 512 << 10
 """The largest arguments of a client's dead letter that the group keeps."""
 UNCHECKED_BYTES: Final = 64 << 10
@@ -152,8 +169,10 @@ class GuaranteedSender:
             self._group, self._attempt, self._on_ended, self._tasks.spawn, router.last_id
         )
         self.queues = self._queues.queues
-        self.stored: dict[tuple[str, str], tuple[str, int]] = {}
-        """(sender, target) -> the `BEHIND` of its messages, while a stored tell may be pending."""
+        self.stored: dict[tuple[str, str, int], tuple[str, int]] = {}
+        """(sender, target, rank of a priority) -> the `BEHIND` of such messages, while a stored
+        tell may be pending."""
+        self._starting: set[str] = set()
         self._waiting = self._waiting_bytes = 0
         self._stopped = False
 
@@ -169,27 +188,21 @@ class GuaranteedSender:
         if self._stopped:
             raise Stopped("the host is stopped or stopping")
         refuse_if_replaced()
-        turn, starts, kind = current_turn.get(), None, ""
+        turn, known = current_turn.get(), NO_TYPE_INFO
         if KNOWN in options:
             options, known = split_type_info(options, args, kwargs)
-            starts, kind = known.starts, known.kind
-        retry: Retry = options.get("retry") or RETRY
-        min_version = options.get(MIN_VERSION, 0)
         body = wire.encode_call(args, kwargs, method)
-        if options["delivery"] == "exactly_once" and _commits(turn) and home_of(target) is None:
+        is_once = options.get("delivery") != "at_least_once"
+        if is_once and _commits(turn) and home_of(target) is None:
             assert turn is not None
-            if error := self._directory.class_error(target, kind):
-                raise error
-            self._with_commit(
-                turn, target, method, body, options.get("consistency"), retry, min_version
-            )
-            if starts is not None and self._directory.lookup(target) is None:
-                turn.on_closed.append(partial(self._start, turn, starts))
+            self._with_commit(turn, target, method, body, options, known)
             return
+        retry: Retry = options.get("retry") or RETRY
         sent = tracing.along({name: options[name] for name in SENT if name in options}) or {}
-        if starts is not None:
-            sent[KNOWN] = ProxyTypeInfo(None, starts, kind=kind)
-        if options["delivery"] == "exactly_once":
+        sent[TOLD] = True
+        if known.starts is not None:
+            sent[KNOWN] = ProxyTypeInfo(None, known.starts, kind=known.kind)
+        if is_once:
             warn_if_repeated("exactly_once", options)
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
@@ -205,49 +218,85 @@ class GuaranteedSender:
 
     # --- with the turn's commit -------------------------------------------------------------------
 
+    def joins_commit(self, target: str) -> bool:
+        """Return whether a tell that names no `delivery` is part of the running turn's commit."""
+        turn = strong_turn()
+        is_own = turn is not None and activation_of(turn).host.context is self._context
+        return is_own and home_of(target) is None
+
+    def stored_form(
+        self, sender: Sender, method: str, body: bytes, options: Named, known: ProxyTypeInfo
+    ) -> DurableMessage:
+        """Return a tell as the Raft group stores it. `body` can be a large value's reference."""
+        is_default = "delivery" not in options
+        return DurableMessage(
+            *(self._group.time.now_ms(), sender.host, sender.name, sender.epoch, method, body),
+            level=options.get("consistency"),
+            carried=tracing.capture(),
+            min_version=options.get(MIN_VERSION, 0),
+            options={name: options[name] for name in STORED_OPTIONS if name in options} or None,
+            start=known.stored_start() if known.starts and known.stored_start else b"",
+            is_default=is_default,
+        ).retried(options.get("retry") or (TURN_RETRY if is_default else RETRY))
+
     def _with_commit(
         self,
         turn: Turn,
         target: str,
         method: str,
         body: bytes,
-        level: str | None,
-        retry: Retry,
-        min_version: int,
+        options: Named,
+        known: ProxyTypeInfo,
     ) -> None:
         holder = activation_of(turn)
+        if error := self._directory.class_error(target, known.kind):
+            raise error
         if holder.degraded:
             raise NoQuorum(
                 f"agent {holder.name!r}: an exactly-once message cannot be sent without a majority"
             )
+        is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        if not is_current:
+            options = {name: options[name] for name in options if name not in STORED_OPTIONS}
         self._number += 1
-        key = key_of(target, holder.life, holder.epoch, self._number)
-        durable = DurableMessage(
-            *(self._group.time.now_ms(), self._context.host_id, holder.name),
-            *(holder.epoch, method, body, level),
-            carried=tracing.capture(),
-            min_version=min_version,
-        ).retried(retry)
-        data = durable.encode()
-        if not self._reserve(line_of(key), len(data) + MESSAGE_BYTES):
+        priority = options.get("priority", "normal")
+        key = key_of(target, holder.life, holder.epoch, self._number, priority)
+        if not self._reserve(line_of(key), len(body) + MESSAGE_BYTES):
             raise Overloaded(
                 f"agent {target!r} already has {LINE_BYTES_MAX} bytes of pending messages from "
                 f"agent {holder.name!r}; the message was not sent",
                 retry_after=FULL_RETRY_AFTER_S,
             )
-        holder.state.begin(turn).tell(key, data)
+        sender = Sender(self._context.host_id, holder.name, holder.epoch)
+        message = self.stored_form(sender, method, body, options, known)
+        line = holder.name, target, rank_in(options)
+        tell = Outgoing(key, partial(self._on_stored, line, key, known.starts))
+        buffer = holder.state.begin(turn)
+        if is_current and len(body) > INLINE_BYTES_MAX:
+            tell.prepare = partial(self._upload, key, message)
+            buffer.commits_alone = True
+        else:
+            buffer.tell(key, message.encode())
+        buffer.outgoing.append(tell)
         turn.recipients = turn.recipients or {}
-        turn.recipients[target] = None
-        turn.on_closed.append(partial(self._on_stored, turn, target, key))
+        releasable = turn.recipients.setdefault(target, [])
+        if message.is_default and target != holder.name:
+            releasable.append(tell)
 
-    def _on_stored(self, turn: Turn, target: str, key: str) -> None:
-        if turn.closed_in is COMMITTED:
-            self.stored[turn.activation.name, target] = key, self._group.applied_index
+    async def _upload(self, key: str, message: DurableMessage, buffer: TurnBuffer) -> None:
+        reference = await self._group.large.upload(message.body)
+        buffer.uploads += (reference,)
+        buffer.add_row(AGENT_MESSAGES, key, message._replace(body=reference).encode())
 
-    def _start(self, turn: Turn, starts: Starts) -> None:
-        """Start the receiving agent if the sending turn has committed."""
-        if turn.closed_in is COMMITTED and not self._stopped:
-            Context().run(self._tasks.spawn, start_recipient(self._context, starts))
+    def _on_stored(self, line: tuple[str, str, int], key: str, starts: Starts | None) -> None:
+        """Keep later messages behind a committed tell, and start its agent if necessary."""
+        self.stored[line] = key, self._group.applied_index
+        _, target, _ = line
+        may_start = starts and not self._stopped and target not in self._starting
+        if starts and may_start and self._directory.lookup(target) is None:
+            self._starting.add(target)
+            task = Context().run(self._tasks.spawn, start_recipient(self._context, starts))
+            task.add_done_callback(lambda _: self._starting.remove(target))
 
     def _reserve(self, line: str, size_bytes: int) -> bool:
         """Take room in a stored queue, or return False. It is scanned only when it may be full."""
@@ -258,6 +307,7 @@ class GuaranteedSender:
             room_bytes, recount_at = LINE_BYTES_MAX, now
             for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, step=PAGE_ROWS):
                 room_bytes -= len(row.value) + MESSAGE_BYTES
+                room_bytes -= sum(map(size_of, references_in(row.value)))
                 recount_at += RECOUNT_PER_ROW_S
         self._room[line] = room_bytes - size_bytes, recount_at
         return room_bytes > 0
@@ -267,15 +317,14 @@ class GuaranteedSender:
     def keep_behind(self, message: OutgoingMessage) -> None:
         """Keep a message that is about to leave from overtaking its sender's guaranteed tells."""
         assert message.sender is not None
-        pair = message.sender.name, message.target
+        line = message.sender.name, message.target, rank_of(message)
         if not message.is_queued_tell:
-            self._queues.send_ahead(*pair, rank_of(message))
-        stored = self.stored.get(pair)
-        if stored is not None and rank_of(message) == NORMAL:
+            self._queues.send_ahead(*line)
+        if (stored := self.stored.get(line)) is not None:
             if self._is_pending(stored[0]):
                 message.options = {**(message.options or {}), BEHIND: list(stored)}
             else:
-                del self.stored[pair]
+                del self.stored[line]
 
     def _is_pending(self, key: str) -> bool:
         row = self._group.machine.kv_get(key, AGENT_MESSAGES)
@@ -293,9 +342,9 @@ class GuaranteedSender:
 
     def sweep(self) -> None:
         """Forget the stored tells that have been handled."""
-        for pair, (key, _) in list(self.stored.items()):
+        for line, (key, _) in list(self.stored.items()):
             if not self._is_pending(key):
-                del self.stored[pair]
+                del self.stored[line]
 
     # --- until it is acknowledged -----------------------------------------------------------------
 
@@ -403,7 +452,7 @@ class GuaranteedSender:
             targets = ", ".join(repr(target) for _, target in islice(self.queues, NAMES_SHOWN_MAX))
             self._context.on_problem(
                 f"the host stopped with {self._waiting} unacknowledged tells, which may be lost "
-                f"(to agents such as {targets}); only a turn's exactly_once tells outlive a host"
+                f"(to agents such as {targets}); only a strong turn's tells outlive a host"
             )
         if not self._stopped and (count := self._dead_letters.retryable_count):
             self._context.on_problem(

@@ -41,6 +41,8 @@ class ProxyTypeInfo(NamedTuple):
     """The cancellation policy that the method declares."""
     kind: str = ""
     """The kind of the class of which the agent must be an instance, if any."""
+    stored_start: Callable[[], bytes] | None = None
+    """Returns what another host needs to do the same as `starts`."""
 
 
 NO_TYPE_INFO: Final = ProxyTypeInfo(None, None)
@@ -53,12 +55,13 @@ class KnownClass(NamedTuple):
     methods: Mapping[str, Method]
     starts: Starts | None = None
     kind: str = ""
+    stored_start: Callable[[], bytes] | None = None
 
     def options(self, method: str, options: Named | None) -> Named | None:
         """Return the options for calls of this method, with its class information added."""
         declared = self.methods.get(method)
         if declared is None:
-            known = ProxyTypeInfo(None, self.starts, kind=self.kind)
+            known = ProxyTypeInfo(None, self.starts, kind=self.kind, stored_start=self.stored_start)
         else:
             known = ProxyTypeInfo(
                 signature=declared.signature,
@@ -68,6 +71,7 @@ class KnownClass(NamedTuple):
                 key_limit_runs=declared.policy.key_limit_runs,
                 on_cancel=declared.on_cancel,
                 kind=self.kind,
+                stored_start=self.stored_start,
             )
         return {**(options or {}), KNOWN: known} if any(known) else options
 

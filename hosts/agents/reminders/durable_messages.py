@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
 from quorate.core.errors import NotCommitted, QuorateError, Refused, Unavailable, UsageError
@@ -612,7 +612,7 @@ def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessag
 async def _call_method(turn: Turn, agent: AgentHooks, key: str, stored: DurableMessage) -> None:
     activation, message = activation_of(turn), turn.message
     method = activation.cls.method(stored.method)
-    options = {**(stored.options or {}), MIN_VERSION: stored.min_version}
+    options: dict[str, Any] = {**(stored.options or {}), MIN_VERSION: stored.min_version}
     sender = Sender(stored.host, stored.sender, stored.epoch)
     if method.shared and stored.is_default:
         tell = Message("tell", stored.method, {**options, CARRIED: stored.carried}, sender)
@@ -623,6 +623,7 @@ async def _call_method(turn: Turn, agent: AgentHooks, key: str, stored: DurableM
     args, kwargs = message.args, message.kwargs = decode_call(stored.body)
     request_id, fingerprint = options.get("request_id"), b""
     if request_id:
+        message.method = stored.method
         until = activation.host.now() + COMMIT_TIMEOUT_S
         first = await activation.state.once().find(request_id, stored.method, method.names, until)
         if not method.durable:

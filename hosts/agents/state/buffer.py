@@ -6,9 +6,10 @@ key. A turn reads its own writes.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from copy import deepcopy
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, NoReturn
 
 from quorate.consistency import crdt as crdts
@@ -207,6 +208,16 @@ Row = tuple[str, str, bytes | None]
 Commit = Callable[["TurnBuffer", float, list[list[Any]]], Awaitable[TurnReceipt]]
 
 
+@dataclass(eq=False, slots=True)
+class Outgoing:
+    """A tell or a job in a commit. `key` is that of its row."""
+
+    key: str
+    on_committed: Callable[[], object]
+    prepare: Callable[[TurnBuffer], Awaitable[None]] | None = None
+    """Adds its large value to the commit that is about to be sent."""
+
+
 class TurnBuffer:
     """The pending writes of one turn."""
 
@@ -252,6 +263,7 @@ class TurnBuffer:
         """Keys include the agent's prefix. None deletes the key."""
         self.rows: list[Row] = []
         """Internal rows that are written in the same strong commit as the agent's keys."""
+        self.outgoing: list[Outgoing] = []
         self.puts: dict[str, bytes | None] = {}
         self.stamps: dict[str, int] = {}
         """The stamps that were chosen early, for the puts whose version the turn has read."""
@@ -381,6 +393,15 @@ class TurnBuffer:
         """Add an internal row to the turn's strong commit. None deletes the row."""
         self.rows.append((namespace, key, value))
 
+    def take_back(self, outgoing: Collection[Outgoing]) -> list[Row]:
+        """Remove tells or jobs from the commit, and return their rows."""
+        keys = {one.key for one in outgoing}
+        taken = [row for row in self.rows if row[1] in keys]
+        self.rows = [row for row in self.rows if row[1] not in keys]
+        self.outgoing = [one for one in self.outgoing if one.key not in keys]
+        self.strong_bytes -= sum(len(key) + len(value or b"") for _, key, value in taken)
+        return taken
+
     def replace_row(self, namespace: str, key: str, value: bytes | None) -> None:
         """Like `add_row`, but replace an earlier row or note. Raises `LimitExceeded`."""
         others = [row for row in self.rows if row[:2] != (namespace, key)]
@@ -409,6 +430,7 @@ class TurnBuffer:
                 self.publishes = {**self.publishes, key: encode}
             else:
                 self.add_row(namespace, key, value)
+        self.outgoing += later.outgoing
         self.strong_bytes += later.strong_bytes
         self.local_bytes += later.local_bytes
         self.result_bytes += later.result_bytes
@@ -487,19 +509,26 @@ class TurnBuffer:
         if self.notes:
             self._admit_notes(self.notes)
         try:
-            return await self._commit(self, deadline, marks)
+            for one in self.outgoing:
+                if one.prepare is not None:
+                    await one.prepare(self)
+            receipt = await self._commit(self, deadline, marks)
         except Exception as error:
             if self.has_effect and getattr(error, "outcome", "not_applied") == "not_applied":
                 raise OutcomeUnknown(
                     f"the commit failed after its first write: {error!r}"
                 ) from error
             raise
+        for one in self.outgoing:
+            one.on_committed()
+        return receipt
 
     def rollback(self) -> None:
         """Discard the writes. This does not affect a commit whose outcome is unknown."""
         self.done = True
         self.strong.clear()
         self.rows, self.large = [], None
+        self.outgoing.clear()
         self.puts.clear()
         while self.drafts:
             self.drafts.popitem()[1].release()
