@@ -54,10 +54,8 @@ class NonAtomicMessages(DurableMessages):
         handled, turn.buffer = turn.buffer, None
         later = turn.activation.state.begin(turn)
         turn.buffer = handled
-        later.rows = tuple(
-            row for row in turn.buffer.rows if row[0] == AGENT_MESSAGES and row[2] is None
-        )
-        turn.buffer.rows = tuple(row for row in turn.buffer.rows if row not in later.rows)
+        later.rows = [row for row in handled.rows if row[0] == AGENT_MESSAGES and row[2] is None]
+        handled.rows = [row for row in handled.rows if row not in later.rows]
         until = self._group.clock.monotonic() + 5
         turn.on_closed.append(
             lambda: self._context.loop.create_task(later.commit(until, [])) if later.rows else None

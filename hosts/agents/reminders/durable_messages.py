@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
@@ -140,7 +141,8 @@ class DurableMessages(Deliveries):
                 if record is None and name in self.schedule:  # a message may start it again
                     self._spawn(self._tidy_messages(name), "start an agent for its messages")
             self._follow_bindings(changes, AGENT_MESSAGES)
-        for prefix, key in {line_of(key): key for key in reversed(message_keys)}.items():
+        for prefix, keys in groupby(message_keys, line_of):
+            key = min(keys)
             # A dead letter was retried, or a later tell was released early.
             if key <= self._over.get(prefix, ""):
                 del self._over[prefix]

@@ -9,6 +9,8 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
+from quorate.hosts.agents.api import agents as agents_module
+from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.queues import outbox
@@ -79,7 +81,8 @@ async def started(size=2, *, has_receiver=True):
     attempts.clear()
     async with VirtualCluster.local(size) as cluster:
         for host in cluster.hosts.values():
-            host.agents.register(Sender, SharingSender, Receiver)
+            for cls in (Sender, SharingSender, Receiver):
+                host.agents.register(cls)
             await host.agents.ready(30)
         agents = cluster.hosts["a"].agents
         await agents.start(Sender, "sender", hints={"host": "a"})
@@ -272,8 +275,8 @@ BUGS = {
     own_job_ids: (outbox, "position_of", lambda row: row.key),
     any_tell: (CommitSharing, "may_overlap", lambda *_: False),
     priorities: (DurableMessages, "_enqueue", DurableMessages.__base__._enqueue),
-    failures: (DurableMessages, "_cut", lambda *_: None),
-    start_by_another_host: (quorate.hosts.agents.api.agents, "encode_start", lambda *_: b""),
+    failures: (guaranteed_tells, "TURN_RETRY", guaranteed_tells.RETRY),
+    start_by_another_host: (agents_module, "encode_start", lambda *_: b""),
     shared_commits: (GuaranteedSender, "keep_behind", lambda *_: None),
     failed_shared_commit: (DurableMessages, "_may_start", lambda *_: True),
 }
