@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from copy import copy
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import Fenced, QuorateError
 from quorate.core.tasks import resolve
@@ -30,6 +30,8 @@ Release = Callable[[QuorateError | None], object]
 
 class OutboxOwner(ActivationProtocol, Protocol):
     """An activation, as its outbox sees it."""
+
+    sharing: Any
 
     @property
     def host(self) -> MailboxHost: ...
@@ -104,8 +106,7 @@ class Outbox:
             await self._owner.host.context.group.own_loop.bring(partial(self._wait_in_line, turn))
 
     async def _wait_in_line(self, turn: Turn) -> None:
-        if (commit := turn.commit_ahead) is not None:
-            commit.sealed.set()  # the turn waits, so no more writes are worth collecting
+        self._owner.sharing.hurry()  # the turn waits, so no more writes are worth collecting
         released: asyncio.Future[QuorateError | None] = (
             self._owner.host.context.loop.create_future()
         )

@@ -10,6 +10,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, Final, Protocol, cast
 
+from quorate.core.clock import NO_TIMER
 from quorate.core.codec import Malformed
 from quorate.core.errors import NotCommitted, QuorateError
 from quorate.core.tasks import start_task
@@ -32,7 +33,6 @@ class CommitOwner(BusyAgent, OutboxOwner, Protocol):
 
     state: Any
     outbox: Outbox
-    sharing: CommitSharing
 
     async def commit(self, turn: Turn, latest: float) -> None: ...
     def reply(self, message: Message, ok: bool, value: object) -> None: ...
@@ -45,8 +45,8 @@ class CommitSharing:
 
     _owner: CommitOwner
     pending: SharedCommit | None = None
-    _following: SharedCommit | None = None
-    """Has what the running turn has released while `pending` was in flight."""
+    _following: tuple[SharedCommit, ...] = ()
+    """The commits of what the running turn has released, which wait for `pending`."""
     is_off: bool = False
     """Whether no new commit is shared, because the agent has told a bounded mailbox."""
     flood: FloodDetector | None = None
@@ -80,13 +80,15 @@ class CommitSharing:
 
         The turn's later messages wait for that commit, and the turn fails with it.
         """
-        commit = self._following or self.pending
-        if commit is None or (commit is self.pending and commit.sealed.is_set()):
-            commit = SharedCommit(self._owner, turn, 0.0, 0, self._on_committed)
+        # A commit of its own keeps a tell behind the messages that wait for the one before.
+        if self._following and recipient not in (self._following[-1].turn.recipients or ()):
+            commit = self._following[-1]
+        else:
+            commit = SharedCommit(self._owner, turn, None, 0, self._on_committed)
             if self.pending is None:
                 self.pending = commit
             else:
-                self._following = commit
+                self._following += (commit,)
         commit.buffer.rows += self._owner.state.begin(turn).take_back(outgoing)
         commit.buffer.outgoing += outgoing
         commit.turn.until = math.inf
@@ -97,8 +99,9 @@ class CommitSharing:
         return commit
 
     def advance(self, error: QuorateError | None) -> None:
-        """Forget the commit that has ended. One that follows it fails with it."""
-        self.pending, self._following = self._following, None
+        """Forget the commit that has ended. Those that follow it fail with it."""
+        self.pending = self._following[0] if self._following else None
+        self._following = self._following[1:]
         if self.pending is not None and error is not None:
             self.pending.task.cancel()
             self.pending.end(error)
@@ -115,7 +118,8 @@ class CommitSharing:
         is_allowed = self._may_share(turn)
         while (pending := self.pending) is not None:
             is_open = is_allowed and owner.holds and not pending.sealed.is_set()
-            if is_open and owner.state.can_share(buffer, pending.buffer):
+            overtakes = turn.recipients and owner.outbox.items
+            if is_open and not overtakes and owner.state.can_share(buffer, pending.buffer):
                 pending.absorb(turn)
                 return True
             await pending.flush()
@@ -163,13 +167,14 @@ class SharedCommit:
         self,
         activation: CommitOwner,
         first: Turn,
-        delay_s: float,
+        delay_s: float | None,
         callers: int,
         on_committed: Callable[[int, float], None],
     ) -> None:
         """Collect turns for `delay_s`, or until it has `callers` of them and the mailbox is empty.
 
-        `on_committed` gets the number of asks that were answered, and the commit's duration.
+        Without a delay, it waits to be sealed. `on_committed` gets the number of asks that were
+        answered, and the commit's duration.
         """
         self.sealed = asyncio.Event()
         self.ended = asyncio.Event()
@@ -179,7 +184,6 @@ class SharedCommit:
         self.is_for_stored = first.message.is_stored and not activation.cls.cls.share_commits
         """Whether only stored tells may see its writes, because they would all be repeated."""
         self._on_committed = on_committed
-        self._earlier = activation.sharing.pending
         self.turn = Turn(activation, first.message, first.started_at, shared=False)
         """Stands for all the turns in the commit."""
         self.turn.advance(RETURNED)
@@ -187,7 +191,7 @@ class SharedCommit:
         self.outcomes: dict[Turn, tuple[bool, object]] = {}
         self.request_ids: set[str | None] = set()
         loop = activation.host.context.loop
-        self._timer = loop.call_later(delay_s, self.sealed.set)
+        self._timer = NO_TIMER if delay_s is None else loop.call_later(delay_s, self.sealed.set)
         self.task = start_task(loop, self._commit(), context=Context())
 
     def absorb(self, turn: Turn) -> None:
@@ -219,9 +223,6 @@ class SharedCommit:
         await self.ended.wait()
 
     async def _commit(self) -> None:
-        if self._earlier is not None:
-            await self._earlier.ended.wait()
-            self._earlier = None
         await self.sealed.wait()
         now = self._activation.host.now
         began = now()

@@ -141,6 +141,18 @@ async def release_by_ask():
         assert await items(cluster) == ["released", "released", "named", "later"]
 
 
+async def releases_keep_their_order():
+    async def act(_, receiver):
+        asks = []
+        for number in range(4):
+            receiver.tell.add(number)
+            asks.append(receiver.ask.items())
+        return [await ask for ask in asks]
+
+    async with started() as cluster:
+        assert await turn(cluster, act) == [[0], [0, 1], [0, 1, 2], [0, 1, 2, 3]]
+
+
 async def release_by_await():
     async def act(sender, _):
         queue = sender.agents.queue("jobs")
@@ -271,6 +283,7 @@ async def failed_shared_commit():
 BUGS = {
     rollback: (GuaranteedSender, "joins_commit", lambda *_: False),
     release_by_ask: (CommitSharing, "release", lambda *_: None),
+    releases_keep_their_order: (GuaranteedSender, "keep_behind", lambda *_: None),
     release_by_await: (outbox, "strong_turn", lambda: None),
     own_job_ids: (outbox, "position_of", lambda row: row.key),
     any_tell: (CommitSharing, "may_overlap", lambda *_: False),

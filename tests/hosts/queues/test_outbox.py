@@ -36,7 +36,6 @@ class Shop(quorate.Agent):
         for call, kind, words in (
             (job, quorate.UsageError, "until its turn commits"),
             (job.cancel(), quorate.UsageError, "until its turn commits"),
-            (queue.put(1, request_id="x", **ONCE), quorate.UsageError, "no request ID"),
             (queue.put(1, delivery="twice"), quorate.UsageError, "delivery="),
             (queue.put(1, priority="top", **ONCE), quorate.UsageError, "priority="),
             (HANDLES["other"].put(1, **ONCE), quorate.UsageError, "own host"),

@@ -270,7 +270,7 @@ async def test_a_tell_reaches_a_new_agent_although_its_sender_dies_at_the_commit
     async def body(_, worker):
         worker.options(delivery="exactly_once").tell.hear("x")
 
-    monkeypatch.setattr(GuaranteedSender, "_start", lambda *_: None)
+    monkeypatch.setattr(GuaranteedSender, "_on_stored", lambda *_: None)
     async with family(body) as (_, _, run):
         await run
         await pause(3)
