@@ -71,6 +71,7 @@ from quorate.hosts.backup.info import BackupInfo
 from quorate.hosts.health.diagnosis import Health
 from quorate.hosts.host import State
 from quorate.hosts.membership.members import Role
+from quorate.hosts.model.hooks import Delivery
 from quorate.hosts.model.topic_messages import Message
 from quorate.hosts.partition.view import PartitionEvent, PartitionStatus
 from quorate.hosts.queues.handler_runner import Stage
@@ -875,7 +876,7 @@ class Queue(Generic[V]):
         delay: float = 0,
         key: str | None = None,
         expires: float | None = None,
-        delivery: Literal["exactly_once"] | None = None,
+        delivery: Delivery | None = None,
         **change: Unpack[WriteKeywords],
     ) -> Job[V]: ...
     def put_many(
@@ -886,7 +887,7 @@ class Queue(Generic[V]):
         delay: float = 0,
         key: str | None = None,
         expires: float | None = None,
-        delivery: Literal["exactly_once"] | None = None,
+        delivery: Delivery | None = None,
         **change: Unpack[WriteKeywords],
     ) -> Sequence_[Job[V]]: ...
     def take(self, *, ttl: float | None = None, wait: bool = True) -> _Stream[Job[V]]: ...
