@@ -336,7 +336,7 @@ class EventLog:
         """
         check_limit(limit, READ_EVENTS_MAX)
         how = self._how(level, session, timeout)
-        start = await (self._start(from_, how) if after is None else self._version(after, how))
+        start = await (self._start(from_, how) if after is None else self._after(after, how))
         target = await self._target(to, how)
         found, budget = list[Event](), PageBudget(ALL_ROWS)
         async with aclosing(self._reading.walk(start, target, how)) as walk:
@@ -431,7 +431,7 @@ class EventLog:
     ) -> AsyncGenerator[Event]:
         how = self._how(level, session, None)
         if after is not None:
-            seen = await self._version(after, how)
+            seen = await self._after(after, how)
         elif from_ is not None:
             seen = await self._start(from_, how)
         else:
@@ -512,12 +512,23 @@ class EventLog:
             raise UsageError("after= takes a version of the log (log.version_of), not a number")
         return named.check_version(place)
 
+    async def _after(self, place: Place, how: EventReadOptions) -> Version:
+        """Like `_version`, for a cursor. A number must not skip the weak events unnoticed."""
+        version = await self._version(place, how)
+        is_ahead = isinstance(place, int) and place > self._strong.length()
+        if is_ahead and self._level is None and version.keys() - {STRONG}:
+            raise UsageError(
+                f"log {self.name!r} has no strong event {place}, and its other events have no "
+                "numbers: pass after= the result of version() or version_of()"
+            )
+        return version
+
     async def _start(self, place: Place, how: EventReadOptions) -> Version:
         """Return the version of the log just before a position."""
         if place is None or place == 0:
             return {}
         if isinstance(place, int) and how.is_number(place):
-            return await self._reading.up_to(place - 1, how)
+            return await self._after(place - 1, how)
         if isinstance(place, int):
             return await self._reading.before_stamp(place, how)
         return {s: number - 1 for s, number in named.check_version(place).items()}

@@ -78,10 +78,9 @@ class _Agents(Agents):
 class _State(AgentState):
     """Reads values, CRDTs and strong events from the snapshot."""
 
-    def __init__(self, snapshot: Snapshot, keys: Keys, consistency: str, refuse: Refuse) -> None:
+    def __init__(self, snapshot: Snapshot, keys: Keys, refuse: Refuse) -> None:
         self._snapshot = snapshot
         self._keys = keys
-        self._consistency = consistency
         self._refuse = refuse
         self.local = AgentMemory(lambda: None)
 
@@ -91,12 +90,12 @@ class _State(AgentState):
         self._refuse("uses self.state for more than reading a key")
 
     def _level(self) -> str:
-        return self._consistency
+        return "strong"
 
     async def _view(
         self, full: str, key: str, options: Any, *, crdt: bool, among: Among = None
     ) -> View:
-        level = read_level(options, self._consistency, key, crdt=crdt)
+        level = read_level(options, self._level(), key, crdt=crdt)
         return self._snapshot.view(full, strong_only=level == "linearizable")
 
     def events(self, name: str, **options: Any) -> Any:
@@ -140,7 +139,7 @@ class OfflineActivation:
         self.spec, self.meta = spec_of(record.spec), meta_of(record.meta)
         self.fence = Fence(cast(Any, self))
         keys = Keys(record.name, scope_of(record.name, record.life, kept=cls.cls.keep_state))
-        self.state = _State(snapshot, keys, cls.cls.consistency, self._refuse)
+        self.state = _State(snapshot, keys, self._refuse)
 
         def method_of(name: str, method: str) -> Method | None:
             other = snapshot.machine.agent(name)

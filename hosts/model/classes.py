@@ -425,7 +425,7 @@ def inspect_class(cls: object, base: AgentBaseTypes) -> AgentClass:
 def _check_options(cls: type[AgentHooks], kind: str) -> None:
     for name, choices in CHOICES.items():
         value = getattr(cls, name)
-        if value not in choices:
+        if value not in choices and (name, value) != ("consistency", None):
             raise UsageError(f"{kind}.{name} = {value!r}: use one of {', '.join(choices)}")
     for name in POSITIVE:
         value = getattr(cls, name)

@@ -98,14 +98,14 @@ class AgentHooks:
     `pause_minority` starts no turns. `degraded` answers from the state it has, and cannot write.
     `split_brain` continues on both sides without strong writes, and merges the state afterwards.
     """
-    consistency: ClassVar[Never] = "eventual"  # pyright: ignore[reportAssignmentType]
+    consistency: ClassVar[Never] = None  # pyright: ignore[reportAssignmentType]
     """`Agent` declares the valid levels. Without `Never` here, mypy would narrow the type to the
     level that a subclass sets, and forbid another level in that class's subclasses.
     """
     share_commits: ClassVar[bool | None] = None
     """Whether a waiting turn may start before the previous one is committed, and share its commit.
-    By default it may only during a flood of calls, and not after a strong write. What it sends
-    through quorate waits for that commit, but its outside effects could rest on a lost write.
+    By default it may only during a flood of calls. What it sends through quorate waits for that
+    commit, but its outside effects could rest on a lost write.
     """
     keep_state: ClassVar[bool] = False
     """Whether a new agent inherits the state of a dead agent with the same name."""

@@ -89,7 +89,13 @@ class ActivationHost(MailboxHost, Protocol):
         ...
 
     async def open_state(
-        self, holder: ActivationProtocol, /, *, keep_state: bool, consistency: str, bytes_max: int
+        self,
+        holder: ActivationProtocol,
+        /,
+        *,
+        keep_state: bool,
+        consistency: str | None,
+        bytes_max: int,
     ) -> AgentState: ...
     def repair_of(self, activation: Activation, /) -> Work | None:
         """Return the state repair that must run before any other turn, if there is one."""

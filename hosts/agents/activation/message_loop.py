@@ -84,7 +84,7 @@ async def _come_up(activation: Activation, guard: Guard | None) -> None:
         activation.state = await host.open_state(
             activation,
             keep_state=cls.keep_state,
-            consistency=cls.consistency,
+            consistency=cls.consistency or ("eventual" if cls.partition == "split_brain" else None),
             bytes_max=cls.state_bytes_max,
         )
     activation.start_counts = True

@@ -95,7 +95,7 @@ class Keeper(Agent):
     """The built-in agent that runs under the name of a supervisor or a pool, on any host."""
 
     kind = BUILT_IN
-    consistency: ClassVar[PlainLevel] = "strong"
+    consistency: ClassVar[PlainLevel | None] = "strong"
     """The default level of writes to `self.state`."""
     eager = True
     idle_after_s = None

@@ -13,7 +13,7 @@ from quorate.consistency.events.log import EventLog
 from quorate.consistency.store.adoption import is_weak
 from quorate.consistency.store.crdt_factories import TypedKeys
 from quorate.consistency.store.keyspace import Among
-from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from
+from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from, default_level
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
 from quorate.core import codec, typed
@@ -57,14 +57,14 @@ class AgentState(PublicApi, TypedKeys):
     describes.
 
     A write without `consistency=` uses the level from the caller's `options(consistency=)`, or else
-    the class's `consistency`.
+    the class's `consistency`. If neither names one, it is strong.
 
     Example:
         ```python
         class Counter(quorate.Agent):
             async def add(self, amount: int) -> int:
                 await self.state.update("total", lambda total: total + amount, default=0)
-                await self.state.put("last", amount, consistency="strong")
+                await self.state.put("last", amount)
                 return await self.state.get("total")
         ```
     """
@@ -82,7 +82,7 @@ class AgentState(PublicApi, TypedKeys):
         resolver: CommitResolver,
         parts: StoreComponents,
         *,
-        consistency: str,
+        consistency: str | None,
         pause: BackupBarrier,
         cache: Callable[[], Cache],
         on_closed: Callable[[Progress], None],
@@ -158,7 +158,7 @@ class AgentState(PublicApi, TypedKeys):
     async def _put(self, key: str, value: bytes | None, options: Any) -> TurnReceipt:
         full = self._keys.full(key)
         buffer = self._writing(key)
-        requested = parse_write(options, self._level(), key, crdt=False)
+        requested = parse_write(options, self._write_level(options), key, crdt=False)
         if requested.level == "strong":
             self._refuse_degraded(key)
         if not self._progress.keyspace.whole or self._progress.in_doubt:
@@ -198,7 +198,7 @@ class AgentState(PublicApi, TypedKeys):
         """
         full = self._keys.full(key)
         buffer = self._writing(key)
-        requested = parse_write(options, self._level(), key, crdt=False)
+        requested = parse_write(options, self._write_level(options), key, crdt=False)
         if requested.level == "strong":
             self._refuse_degraded(key)
         until = self._plane.until(options.get("timeout"))
@@ -282,7 +282,10 @@ class AgentState(PublicApi, TypedKeys):
         """
         full = self._keys.full(key)
         buffer = self._writing(key)
-        requested = parse_write(options, self._level(), key, crdt=True)
+        level = self._level()
+        if level == "strong" and not (self.is_strong and default_level(options) == "strong"):
+            level = "crdt"
+        requested = parse_write(options, level, key, crdt=True)
         if buffer.earlier is not None:  # they may have given the key another type
             await wait_for_earlier_turns()
         if not self._progress.keyspace.whole or self._progress.in_doubt:
@@ -461,7 +464,7 @@ class AgentState(PublicApi, TypedKeys):
         Returns:
             The log, with `append`, `read`, `rebuild` and `watch`.
         """
-        level = consistency or self._level()
+        level = consistency or self._named_level() or (None if self._can_be_strong else "eventual")
         return self._logs.open(name, consistency=level, snapshot_every=snapshot_every)
 
     def cached(
@@ -505,8 +508,7 @@ class AgentState(PublicApi, TypedKeys):
     @property
     def is_strong(self) -> bool:
         """Whether the current turn is strong, so that all its effects are part of its commit."""
-        is_possible = self._progress.has_safe_defaults and not self._holder.degraded
-        return is_possible and self._level() == "strong"
+        return self._can_be_strong and self._named_level() in (None, "strong")
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
         """See `Committer.can_share`."""
@@ -604,11 +606,24 @@ class AgentState(PublicApi, TypedKeys):
             return None
         return self.begin(turn).undo
 
-    def _level(self) -> str:
+    def _named_level(self) -> str | None:
+        """Return the level that the turn's caller or the class has chosen, if any."""
         turn = current_turn.get()
         if turn is None or turn.message.level is None or turn.activation is not self._holder:
             return self._consistency
         return turn.message.level
+
+    def _level(self) -> str:
+        return self._named_level() or ("strong" if self._can_be_strong else "eventual")
+
+    def _write_level(self, options: Any) -> str:
+        if options and default_level(options) == "eventual":
+            return self._named_level() or "eventual"
+        return self._level()
+
+    @property
+    def _can_be_strong(self) -> bool:
+        return self._progress.has_safe_defaults and not self._holder.degraded
 
     def _writing(self, key: str) -> TurnBuffer:
         """Return the current turn's buffer. Raises `UsageError` if the turn cannot write."""

@@ -284,6 +284,11 @@ class TurnBuffer:
         return bool(self.puts or self.drafts)
 
     @property
+    def has_strong(self) -> bool:
+        """Whether it needs the Raft group. A strong CRDT update goes there as a redo record."""
+        return self.receipt.asked == "strong" or bool(self.rows)
+
+    @property
     def has_writes(self) -> bool:
         return bool(self.strong or self.rows) or self.has_local
 
@@ -360,6 +365,7 @@ class TurnBuffer:
         self.local_bytes += size_bytes
         self.op_bytes += 0 if op in REMOVALS else size_bytes
         self.drafts[key] = draft
+        self.durable = self.durable or asked.durable
         return self._asked(asked)
 
     def tell(self, key: str, message: bytes, namespace: str = AGENT_MESSAGES) -> None:

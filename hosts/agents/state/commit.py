@@ -138,7 +138,7 @@ class Committer:
         has_local = buffer.has_local
         if has_local and plane.replica.actor_selector.pending:
             await wait_for_actor(plane, until)
-        is_strong = bool(buffer.strong or marks or buffer.rows)
+        is_strong = buffer.has_strong or bool(marks)
         if has_local and not is_strong and not plane.group.space.is_limited:
             self.on_step("asked")
             update = apply_quickly(progress, buffer)
@@ -177,7 +177,7 @@ class Committer:
         self, buffer: TurnBuffer, used: quota.StateUsage, marks: Sequence[Mark], until: float
     ) -> tuple[CommitResult | None, Update | None]:
         """Write the strong part and then the local part. Either may be empty."""
-        progress, is_strong = self._progress, bool(buffer.strong or marks or buffer.rows)
+        progress, is_strong = self._progress, buffer.has_strong or bool(marks)
         local = committed = update = None
         if buffer.has_local:
             mark = progress.next_mark(used.local)
@@ -188,7 +188,7 @@ class Committer:
             self.on_step("asked")
             committed = await self._commit_strong(buffer, local, marks, until)
             buffer.has_effect = True
-            progress.usage.strong = used.strong
+            progress.usage.local, progress.usage.strong = used.local, used.strong
             progress.usage.wrote(used.sizes)
             self.on_step("strong")
         if local is not None:

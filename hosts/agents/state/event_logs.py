@@ -301,7 +301,7 @@ class AgentLogs:
     _turns: Turns
     _parts: dict[str, tuple[LogParts, AgentLogStorage]] = field(default_factory=dict)
 
-    def open(self, name: str, *, consistency: str, snapshot_every: int) -> EventLog:
+    def open(self, name: str, *, consistency: str | None, snapshot_every: int) -> EventLog:
         """Open a log by name. Raises `UsageError`, `LimitExceeded`."""
         found = self._parts.get(name)
         if found is None:
@@ -323,7 +323,7 @@ class AgentLogs:
             parts.own = cast(Any, ActivationStrand(progress, storage, keys, parts.copies))
             found = self._parts[name] = (parts, storage)
         parts, storage = found
-        storage.read_level = read_level({}, consistency, name, crdt=False)
+        storage.read_level = read_level({}, consistency or "strong", name, crdt=False)
         return EventLog(
             storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple, TypedDict
+from typing import Any, Final, NamedTuple, TypedDict, cast
 
 from quorate.consistency.store import levels
 from quorate.consistency.store.levels import ReadLevel, UpdateLevel
@@ -23,7 +23,7 @@ class WriteOptions(TypedDict, total=False):
 
     consistency: UpdateLevel | None
     """`strong`, `session`, `eventual`, or `crdt` for CRDTs. Defaults to the level that the turn's
-    caller requested, or else to the class's `consistency`.
+    caller requested, or else to the class's `consistency`, or else to `strong`.
     """
     wait_for: int
     """The commit waits until this many hosts have the turn on disk. 1 means only this host."""
@@ -61,7 +61,7 @@ PLAIN: Final[dict[str, WriteSpec]] = {level: WriteSpec(level) for level in level
 
 def parse_write(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) -> WriteSpec:
     """Validate the options of a write. `own` is the default level. Raises `UsageError`."""
-    if crdt and own != "session":
+    if crdt and own == "eventual":
         own = "crdt"
     if not options:
         return PLAIN[own]
@@ -73,8 +73,9 @@ def parse_write(options: Mapping[str, Any], own: str, what: str, *, crdt: bool) 
     session = check_session(options.get("session"), what)
     level = options.get("consistency")
     if level is None:
-        level = "session" if session is not None and own == "eventual" else own
-    level = levels.check_update_level(level, crdt=crdt, what=what)
+        level = cast(UpdateLevel, "session" if session is not None and own == "eventual" else own)
+    else:
+        level = levels.check_update_level(level, crdt=crdt, what=what)
     wait_for = levels.check_count("wait_for", options.get("wait_for", 1), HOSTS_MAX, what)
     durable = levels.check_flag("durable", options.get("durable", True), what)
     if level == "strong" and (not durable or wait_for > 1):

@@ -155,14 +155,18 @@ class Progress:
         return self.keyspace.whole or self.keyspace.is_home(self.keys.turns)
 
     def is_only_here(self, seq: int) -> bool:
-        """Return whether there are other owners, and none is known to have this local update.
+        """Return whether too few other owners are known to have this local update.
 
-        0 stands for an update that came from another owner's disk before this activation.
+        It needs one, and as many of the reachable ones as make a majority with this host. 0 stands
+        for an update that came from another owner's disk before this activation.
         """
-        if not seq or self.keyspace.homes(self.keys.turns) == self.plane.me:
+        plane, owners = self.plane, self.keyspace.homes(self.keys.turns)
+        if not seq or owners == plane.me:
             return False
-        holders = self.plane.replica.holders(self.keyspace.name, self.keys.turns, seq)
-        return all(host == self.plane.host_id for host in holders)
+        holders = set(plane.replica.holders(self.keyspace.name, self.keys.turns, seq))
+        reachable = sum(host != plane.host_id and plane.context.is_up(host) for host in owners)
+        needed = min(reachable, (len(plane.replica.others()) + 1) // 2)
+        return len(holders - {plane.host_id}) < max(1, needed)
 
     def prefer_owner(self, host: str) -> None:
         """Record that an owner was up to date."""

@@ -65,8 +65,9 @@ def _after(progress: Progress, buffer: TurnBuffer) -> StateUsage:
     for key, value in buffer.puts.items():
         if value is not None:
             local += len(key) - prefix + len(value)
+    for key in buffer.puts.keys() | buffer.strong.keys():
         state = read(name, key)
-        if type(state) is RegisterState:
+        if type(state) is RegisterState and state.stamp > core.floor(key):
             local -= _plain_bytes(state, len(key) - prefix)
     local += buffer.op_bytes
     sizes: dict[str, int] = {}
@@ -97,14 +98,18 @@ def _state_bytes(state: KeyState | None, key_bytes: int) -> int:
 
 
 async def _count_local(progress: Progress) -> int:
-    """Count the bytes of the agent's keys in this host's replica."""
+    """Count the bytes of the agent's keys in this host's replica that no strong write hides."""
     replica, name, prefix = progress.plane.replica, progress.keyspace.name, progress.keys.prefix
     total, after = 0, ""
     while True:
         page = replica.keys_under(name, prefix, after, PAGE_KEYS)
         for key in page:
-            if not key.startswith(TURN, len(prefix)):
-                total += _state_bytes(replica.read(name, key), len(key) - len(prefix))
+            state = replica.read(name, key)
+            is_replaced = type(state) is RegisterState and state.stamp <= progress.keyspace.floor(
+                key
+            )
+            if not (is_replaced or key.startswith(TURN, len(prefix))):
+                total += _state_bytes(state, len(key) - len(prefix))
         if len(page) < PAGE_KEYS:
             return total
         after = page[-1]

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -87,9 +87,27 @@ class Recovery:
             return
         gathered = await self.gather(progress.keys.scope, until)
         self.find(progress)
+        self._refuse_gap(progress, gathered.missing)
         if gathered.missing:
             self._counts["incomplete"] += 1
             self._report(progress, progress.last_actor, progress.mark, 0, gathered.missing)
+
+    def _refuse_gap(self, progress: Progress, silent: Collection[str]) -> None:
+        """Raise `NotCommitted` if turns have left the redo records, and no majority has answered.
+
+        Those turns may have strong CRDT updates, which only the other members have.
+        """
+        context, members = self._context, self._context.members()
+        heard = [
+            m for m in members if m == context.host_id or (context.is_up(m) and m not in silent)
+        ]
+        if 2 * len(heard) > len(members):
+            return
+        if any(redo.mark.number > progress.mark.number + 1 for redo in progress.read_redo()[:1]):
+            raise NotCommitted(
+                f"agent {progress.keys.agent!r}: this host lacks some of its turns, and only "
+                f"{', '.join(heard)} answered"
+            )
 
     async def gather(self, scope: str, until: float) -> RecoveryResult:
         """Merge the reachable members' updates of a scope that this host lacks."""
@@ -157,6 +175,7 @@ class Recovery:
             )
         progress.prefer_owner(max(places, key=places.__getitem__))
         progress.continue_from(best)
+        self._refuse_gap(progress, set(owners) - places.keys())
 
     async def _ask_to_gather(self, owner: str, scope: str, until: float) -> MarkerScan:
         plane = self._shared.request_handler.plane

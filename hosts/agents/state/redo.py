@@ -1,6 +1,6 @@
 """Plans the writes to an agent's redo records for a turn with both strong and local updates.
 
-Invariant: an entry leaves the records only when another owner of the agent's state has its updates.
+Invariant: an entry leaves the records only when enough owners of the state have its updates.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
+from quorate.core.machine.limits import VALUE_BYTES_MAX
 from quorate.hosts.agents.state.apply import LocalPart, as_redo
 from quorate.hosts.agents.state.markers import (
     REDO_BYTES_MAX,
@@ -51,10 +52,10 @@ async def plan_redo(
     floor = progress.keyspace.floor
     floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
     entry = as_redo(local, plane.host_id, keys.prefix)._replace(floors=floors)
-    if len(encode_redo([entry])) > REDO_BYTES_MAX:
+    if len(encode_redo([entry])) > VALUE_BYTES_MAX:
         raise LimitExceeded(
             f"agent {keys.agent!r}: a turn with strong writes can write at most "
-            f"{REDO_BYTES_MAX} bytes at other levels, including CRDT updates"
+            f"{VALUE_BYTES_MAX} bytes of CRDT updates and weaker writes"
         )
     while (plan := _plan(progress, entry)) is None:
         if not plane.left(until):
@@ -73,7 +74,7 @@ def _plan(progress: Progress, entry: Redo) -> RedoPlan | None:
     last = len(sizes)
     entries = [*progress.kept_redo(), entry]
     data = encode_redo(entries)
-    if len(entries) <= REDO_ENTRIES_MAX and len(data) <= REDO_BYTES_MAX:
+    if len(entries) == 1 or (len(entries) <= REDO_ENTRIES_MAX and len(data) <= REDO_BYTES_MAX):
         if not sizes:
             return RedoPlan([(key_of(0), data)], entries, progress.closed_redo)
         seq = progress.last_own_seq if seq is None else seq

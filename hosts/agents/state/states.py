@@ -44,7 +44,7 @@ class AgentStates:
         holder: ActivationProtocol,
         *,
         keep_state: bool,
-        consistency: str,
+        consistency: str | None,
         bytes_max: int,
         timeout_s: float = OPEN_S,
     ) -> AgentState:
