@@ -424,7 +424,7 @@ async def restart(call: Call, request: OneAgent) -> Restarted:
 
 
 class StopMatching(Struct):
-    text: Annotated[Word, "A substring of the names, or a pattern with *"]
+    text: Annotated[Word, "A pattern with at least one *"]
     reason: Reason = BY_AN_OPERATOR
 
 
@@ -440,9 +440,9 @@ class StoppedMatching(Struct):
     command=Command("agent stop-matching", "text --reason", show="{stopped} agents are stopped"),
 )
 async def stop_matching(call: Call, request: StopMatching) -> StoppedMatching:
-    """Stop all agents whose name contains a string.
+    """Stop all agents whose name matches a pattern with `*`.
 
-    `text` can also be a pattern with `*`. After an error, some agents may have been stopped.
+    After an error, some agents may have been stopped.
     """
     reason = request.reason or BY_AN_OPERATOR
     count = await call.host.agents.stop_matching(request.text, reason, **call.change)

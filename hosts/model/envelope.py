@@ -68,6 +68,8 @@ SENDER_IS_OVER: Final = -1
 """Replaces the epoch in RETURNED or MOVED if the sender's activation is known to have ended."""
 MAILBOX_IS_FULL: Final = -2
 """Replaces the epoch in MOVED if the ask must wait on its sender's host."""
+READER_LEFT: Final = "its reader left"
+"""Why a stream is cancelled whose reader has taken every item that had arrived."""
 ABANDONED: Final = ", and nobody can resume it"
 """Ends the reason in CANCEL to stop a stream despite its request ID."""
 DISCONNECTED: Final = "its reader was disconnected"

@@ -24,7 +24,7 @@ from quorate.hosts.agents.messaging.options import CHECKS
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.client.frames import PATIENT_OPTION
 from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
-from quorate.hosts.model.envelope import DISCONNECTED, decode_call
+from quorate.hosts.model.envelope import DISCONNECTED, READER_LEFT, decode_call
 from quorate.hosts.model.former_names import is_script_alias
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import FOLLOWS, PATIENT, WAIT_S
@@ -187,7 +187,7 @@ async def stream(call: Call, message: Message) -> None:
     except StopAsyncIteration:
         return
     finally:
-        sent.leave("its reader left" if call.is_cancelled else DISCONNECTED)
+        sent.leave(READER_LEFT if call.is_cancelled else DISCONNECTED)
         assert sent.future is not None
         await asyncio.wait([sent.future])
 

@@ -12,11 +12,15 @@ import math
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import dataclass
+from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final, Protocol
 
+from quorate.core.acting_instance import acting_instance
 from quorate.core.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.mailbox import ticket_of
@@ -181,6 +185,19 @@ def _outcome(job: _Job) -> tuple[bool, Any]:
         return False, error
 
 
+def _run_in_executor(
+    run: Callable[..., Any], executor: Executor | None, func: Callable[..., Any], *args: Any
+) -> Any:
+    """Give an agent's thread its context, as `asyncio.to_thread` does, so that it is fenced."""
+    # Neither a process nor a subinterpreter can take a context.
+    is_thread = executor is None or (
+        isinstance(executor, ThreadPoolExecutor) and "Interpreter" not in type(executor).__name__
+    )
+    if is_thread and acting_instance.get() is not None:
+        return run(executor, copy_context().run, func, *args)
+    return run(executor, func, *args)
+
+
 @dataclass(eq=False, repr=False)
 class Pools:
     """The thread pools of one host.
@@ -197,6 +214,10 @@ class Pools:
     def __post_init__(self) -> None:
         self.lines = LineStatistics()
         self._pools: dict[str, Pool] = {}
+        run = self.loop.run_in_executor
+        if getattr(run, "func", None) is not _run_in_executor:  # hosts may share a loop
+            with suppress(AttributeError):  # a loop without attributes
+                self.loop.run_in_executor = partial(_run_in_executor, run)  # pyright: ignore[reportAttributeAccessIssue]
 
     async def run(self, options: PoolOptions, body: Callable[[], Any], user: PoolAgent) -> Any:
         """See `Pool.run`."""

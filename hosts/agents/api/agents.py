@@ -6,8 +6,6 @@ This module validates arguments. The Raft group decides every change.
 from __future__ import annotations
 
 import asyncio
-import logging
-import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -96,7 +94,6 @@ STOP_PAGE_AGENTS: Final = 500
 STOPS_AT_ONCE: Final = 64
 REASON_CHARS_MAX: Final = 300
 PROXIES_KEPT: Final = 10_000
-log = logging.getLogger("quorate.agents")
 
 
 class Start(TypedDict, total=False):
@@ -582,11 +579,10 @@ class Agents(PublicApi):
         request_id: str | None = None,
         retry: Retry | int | None = None,
     ) -> int:
-        """Stop all agents whose names contain a string or match a pattern.
+        """Stop all agents whose names match a pattern: those that `list` returns for it.
 
         Args:
-            text: A substring, or a pattern in which `*` matches any characters. "user:7" also
-                matches "user:70", with a warning in the log, so prefer "user:7:*".
+            text: A pattern with at least one `*`, which matches any characters, as in "user:7:*".
             reason: Passed to `on_stop` and to monitors.
             timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
             request_id: Makes the call idempotent: a repeat stops the remaining agents, but none
@@ -598,9 +594,14 @@ class Agents(PublicApi):
             The number of agents that were stopped.
 
         Raises:
-            UsageError: `text` is empty.
+            UsageError: `text` has no `*`.
             Unavailable: The cluster did not answer in time. Some agents may have been stopped.
         """
+        if "*" not in text:
+            raise UsageError(
+                f"the pattern {text!r:.60} has no '*', so nothing was stopped: use stop() for one "
+                "agent, or a pattern such as 'user:7:*'"
+            )
         self._until(timeout)
         once = self._group.once
         request = once.name(request_id, retry)
@@ -614,26 +615,15 @@ class Agents(PublicApi):
         self, text: str, reason: str, left_s: float, request: str | None
     ) -> int:
         until = self._now() + left_s
-        pattern = text if "*" in text else patterns.containing(text)
-        if not text:
-            raise UsageError("the search string is empty: use '*' to stop all agents")
         await self._remote.catch_up(until)
         newest = self._group.machine.revision
         if request is not None:
             thing = f"agents\0{text}\0stop"
             newest = await self._group.once.first(thing, request, newest, until - self._now())
         after, stopped = "", 0
-        may_warn = "*" not in text and text[-1].isalnum()
-        whole = re.compile(rf"{re.escape(text)}(?![^\W_])")  # no letter or digit follows
-        while page := self.list(pattern, limit=STOP_PAGE_AGENTS, after=after):
+        while page := self.list(text, limit=STOP_PAGE_AGENTS, after=after):
             left_s = max(0.0, until - self._now())
             old = [one.name for one in page if request is None or one.life <= newest]
-            if may_warn and (longer := [name for name in old if not whole.search(name)]):
-                may_warn = False
-                log.warning(
-                    f"stop_matching({text!r}) also stops {longer[0]!r}, where the match ends "
-                    "inside a segment: end the string with a separator, or use a pattern with '*'"
-                )
             work = [self.stop(name, reason, timeout=left_s) for name in old]
             with OutcomeTracker(may_be_applied=stopped > 0 or len(work) > 1):
                 stopped += sum(await _all(work))

@@ -167,7 +167,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         return (self._to.options or {}).get("after", 0)
 
     async def aclose(self) -> None:
-        """Stop reading: close the generator and roll back its turn. A run is not affected."""
+        """Stop reading: roll back the turn if it has more items. A run is not affected."""
         self._args = None
         if isinstance(self._running, Stream):
             await self._running.close()

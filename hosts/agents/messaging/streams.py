@@ -57,6 +57,7 @@ WINDOW_PIECES: Final = 64
 WINDOW_BYTES: Final = 256 * 1024
 """The maximum size of those items. One item may exceed it."""
 AGAIN_S: Final = 0.05
+LEFT_EARLY: Final = "its reader stopped before the last item"
 
 
 class StreamAsk(OutgoingMessage):
@@ -151,7 +152,9 @@ class StreamAsk(OutgoingMessage):
     def leave(self, why: str) -> None:
         """Stop reading, because the reader has left or lost its connection."""
         if not self.ended:
-            self.caller.stop_turn(self, why)
+            self.caller.stop_turn(
+                self, LEFT_EARLY if self._pieces and why == wire.READER_LEFT else why
+            )
 
 
 class Stream:
@@ -200,7 +203,7 @@ class Stream:
         """Stop reading, and wait up to a second for the turn to end."""
         message = self._message
         if not message.ended:
-            message.leave("its reader left")
+            message.leave(wire.READER_LEFT)
             assert message.future is not None
             await asyncio.wait([message.future])
 
@@ -215,7 +218,7 @@ class Stream:
             here = asyncio.get_running_loop()
         with suppress(RuntimeError):  # the loop is closed
             later = loop.call_soon if here is loop else loop.call_soon_threadsafe
-            later(message.leave, "its reader left")
+            later(message.leave, wire.READER_LEFT)
 
 
 # --------------------------------------------------------------------------------------------------
@@ -230,6 +233,8 @@ KEPT_BYTES_MAX: Final = 1024 * 1024
 RESEND_S: Final = 0.05
 PIECE_BYTES: Final = 64
 """The approximate overhead of one item."""
+FINISH_S: Final = 30.0
+"""How long a generator without a time limit may go on after its reader has left."""
 TAKEN_OVER: Final = "another reader has taken over this stream"
 
 
@@ -265,6 +270,8 @@ class StreamWriter:
         self._again = False
         """Whether a resend of unsent items is scheduled."""
         self._room: asyncio.Future[None] | None = None
+        self._stop_turn: Callable[[], None] | None = None
+        """Set if the reader has left. The turn is stopped if it turns out to have another item."""
         self.end: tuple[bool, object, bool] | None = None
         """(ok, the answer or error, degraded), once the turn has ended."""
         self.until = 0.0
@@ -274,6 +281,9 @@ class StreamWriter:
 
     async def put(self, piece: object, turn: Turn) -> None:
         """See `model.generators.StreamChannel`."""
+        if self._stop_turn is not None:
+            self._stop_turn()
+            await asyncio.sleep(0)  # takes the cancellation
         what = f"{turn.activation.name!r}, {turn.message.method}"
         body = wire.encode_within(piece, f"{what}: the result", wire.ITEM_BYTES_MAX)
         self.count += 1
@@ -346,6 +356,17 @@ class StreamWriter:
         if reader is not None:
             gone = Cancelled(f"{self.message.method}: its reader left; the stream continues")
             reader.answer(self._reader_id, False, error or gone, False)
+
+    def let_finish(self, turn: Turn | None, stop_turn: Callable[[], None]) -> bool:
+        """Put off the stop of a turn whose reader may have left at its last item, if that is so.
+
+        Only the generator can tell, by ending or by yielding again.
+        """
+        if turn is None or turn.shared or self._room or not 0 < self.count == self._sent:
+            return False
+        self._stop_turn = stop_turn
+        turn.until = turn.until or self._clock() + FINISH_S
+        return True
 
     def skip_unsent(self) -> None:
         """Send none of the buffered items, so that the outcome does not wait for them."""
@@ -516,12 +537,16 @@ class Streams:
             if not activation.alive:
                 return False  # the agent moved before the stream started
             may_resume = pieces.kept and not why.endswith(wire.ABANDONED)
-            if activation.turn_of(pieces.message) is None or not may_resume:
+            turn = activation.turn_of(pieces.message)
+            if turn is None or not may_resume:
+                stop_turn = partial(activation.cancel, pieces.message, why)
+                if why.startswith(wire.READER_LEFT) and pieces.let_finish(turn, stop_turn):
+                    return True
                 if error is not None:  # the reader has not cancelled, and must not be told so
                     pieces.detach(error)
                 elif pieces.kept:
                     pieces.skip_unsent()
-                activation.cancel(pieces.message, why)
+                stop_turn()
                 return True
         pieces.detach(error)
         return True
