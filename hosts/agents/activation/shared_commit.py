@@ -254,7 +254,7 @@ class SharedCommit:
             turn.advance(ENDED)
             buffer = cast(TurnBuffer, turn.buffer)
             if error is not None:
-                has_writes = ok and (buffer.puts or buffer.strong or buffer.rows)
+                has_writes = ok and buffer.has_writes
                 turn.stopped = copy(error if has_writes else self.error)
                 activation.reply(turn.message, False, label_error(turn, turn.stopped))
                 continue

@@ -96,9 +96,7 @@ class AgentState(PublicApi, TypedKeys):
         self._results: StoredResults | None = None
         self._reads = StateReads(progress, resolver, parts.reads)
         self._listing = StateListing(progress, parts.listing, self._reads)
-        self._logs = AgentLogs(
-            progress, resolver, self._reads, Turns(self._writing_alone, self._mine)
-        )
+        self._logs = AgentLogs(progress, resolver, self._reads, Turns(self._writing, self._mine))
         self._consistency = consistency
         self._cache = cache
         self._on_closed = on_closed
@@ -150,7 +148,7 @@ class AgentState(PublicApi, TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         await self._reads.bring(full, self._plane.until(options.get("timeout")))
-        state = buffer.drafts.get(full) or self._progress.keyspace.crdt(full)
+        state = buffer.draft_of(full) or self._progress.keyspace.crdt(full)
         if state is None:
             return await self._put(key, None, options)
         return await self.operate(key, state.kind, "reset", [], **options)
@@ -163,7 +161,7 @@ class AgentState(PublicApi, TypedKeys):
             self._refuse_degraded(key)
         if not self._progress.keyspace.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
-        self._reads.refuse_crdt(full)
+        self._reads.refuse_crdt(full, buffer)
         return buffer.put_any_size(full, value, requested)
 
     async def update(
@@ -203,7 +201,7 @@ class AgentState(PublicApi, TypedKeys):
             self._refuse_degraded(key)
         until = self._plane.until(options.get("timeout"))
         await self._reads.bring(full, until)
-        self._reads.refuse_crdt(full)
+        self._reads.refuse_crdt(full, buffer)
         strong_only = check_start_from(start_from) == "strong" and requested.level == "strong"
         level = "linearizable" if strong_only else read_level({}, requested.level, key, crdt=False)
         view = await self._reads.view(full, level, buffer, None, until)
@@ -244,7 +242,7 @@ class AgentState(PublicApi, TypedKeys):
         self._refuse_degraded(key)
         until = self._plane.until(None)
         await self._reads.bring(full, until)
-        self._reads.refuse_crdt(full)
+        self._reads.refuse_crdt(full, buffer)
         view = await self._reads.view(full, "latest", buffer, None, until)
         current = version_for_cas(view)
         present = current.seq if current is not None and view.exists else 0
@@ -286,8 +284,11 @@ class AgentState(PublicApi, TypedKeys):
         if level == "strong" and not (self.is_strong and default_level(options) == "strong"):
             level = "crdt"
         requested = parse_write(options, level, key, crdt=True)
-        if buffer.earlier is not None:  # they may have given the key another type
-            await wait_for_earlier_turns()
+        if (earlier := buffer.earlier) is not None:
+            draft = earlier.drafts.get(full)
+            has_other_type = earlier.shown(full)[0] or (draft and draft.kind != kind)
+            if has_other_type or requested.level != "strong":
+                await wait_for_earlier_turns()
         if not self._progress.keyspace.whole or self._progress.in_doubt:
             await self._reads.bring(full, self._plane.until(options.get("timeout")))
         state = self._reads.state_of(full, kind)

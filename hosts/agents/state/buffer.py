@@ -72,10 +72,12 @@ class Dots:
 class Draft:
     """One turn's pending changes to one CRDT."""
 
-    __slots__ = ("_dots", "_follows", "_lender", "copy", "delta", "kind", "ops", "stamp")
+    __slots__ = ("_base", "_dots", "_follows", "_lender", "copy", "delta", "kind", "ops", "stamp")
 
-    def __init__(self, kind: str, dots: Dots) -> None:
+    def __init__(self, kind: str, dots: Dots, earlier: Draft | None = None) -> None:
         self.kind = kind
+        self._base = earlier and earlier.delta
+        """The changes of earlier turns, which the stored state may not have yet."""
         self.ops: list[Operation] = []
         self._dots = dots
         self.copy: Crdt | None = None
@@ -85,7 +87,7 @@ class Draft:
         self._follows = False
         """Whether the turn has only changed fields of a map, and so still sees remote updates."""
         self.delta: Crdt | None = None
-        self.stamp = 0
+        self.stamp: int = earlier.stamp if earlier else 0
 
     def add(self, op: str, args: list[Any], state: CrdtState | None) -> None:
         """Add an operation. On `UsageError`, `LimitExceeded` or `WrongType`, nothing is added."""
@@ -129,6 +131,8 @@ class Draft:
                 self._lender = state
                 state.borrowers += (self,)
             self.stamp = max(self.stamp, 0 if state is None else state.stamp)
+            if self._base is not None:
+                self.copy.merge(self._base)
             if self.delta is not None:
                 self.copy.merge(self.delta)
             else:
@@ -141,6 +145,15 @@ class Draft:
         if (state := self._lender) is not None:
             state.borrowers = tuple(draft for draft in state.borrowers if draft is not self)
             self.copy = self._lender = None
+
+    def absorb(self, later: Draft) -> None:
+        """Add the delta of a later turn."""
+        assert self.delta is not None and later.delta is not None
+        self.release()
+        later.release()
+        self.delta.merge(later.delta)
+        self.copy = None
+        self.stamp = later.stamp
 
     def _do(self, copy: Crdt, op: str, args: list[Any]) -> None:
         dots = self._dots
@@ -245,7 +258,7 @@ class TurnBuffer:
     publishes: Mapping[str, Callable[[int], bytes]] = {}
     """By key, what encodes the row of a topic message for its slot in the commit."""
     commits_alone = False
-    """Whether the turn has used versions or event logs, which count on a commit of its own."""
+    """Whether the turn has used versions or weak events, which count on a commit of its own."""
     _dots: Dots | None = None
 
     def __init__(
@@ -274,9 +287,9 @@ class TurnBuffer:
 
     @property
     def dots(self) -> Dots:
-        """This turn's range of the activation's own dots."""
+        """The range of the activation's own dots. Turns that may share a commit have the same."""
         if self._dots is None:
-            self._dots = self._new_dots()
+            self._dots = (self.earlier and self.earlier._dots) or self._new_dots()
         return self._dots
 
     @property
@@ -352,12 +365,14 @@ class TurnBuffer:
             raise WrongType(f"key {key!r:.60} holds a plain value in this turn, not a {kind}")
         draft = self.drafts.get(key)
         if draft is None:
-            draft = Draft(kind, self.dots)
+            draft = Draft(kind, self.dots, self.draft_of(key))
         elif draft.kind != kind:
             raise WrongType(f"key {key!r:.60} is a {draft.kind} in this turn, not a {kind}")
         size_bytes = charge_bytes(args)
         self._admit_local(not draft.ops, size_bytes)
         try:
+            if asked.level == "strong":  # its redo record needs a delta
+                draft.draw(state)
             draft.add(op, args, state)
         finally:
             if not draft.ops:  # the first operation was rejected, so the draft is dropped
@@ -422,6 +437,12 @@ class TurnBuffer:
         """Like `add_row`, but drop the row if it does not fit, so that it never fails a turn."""
         self.notes[namespace, key] = value
 
+    @property
+    def has_replayable_drafts(self) -> bool:
+        """Whether its CRDT updates are deltas of a strong turn, with dots to spare for others."""
+        has_deltas = all(draft.delta is not None for draft in self.drafts.values())
+        return has_deltas and self.has_strong and self.dots.next - self.dots.first < DOTS_MAX // 4
+
     def absorb(self, later: TurnBuffer) -> None:
         """Add the writes of a later turn, for which `Committer.can_share` is true."""
         for level in filter(None, (later.weakest, later.receipt.asked)):
@@ -438,7 +459,12 @@ class TurnBuffer:
                 self.add_row(namespace, key, value)
         self.outgoing += later.outgoing
         self.strong_bytes += later.strong_bytes
+        for key, draft in later.drafts.items():
+            if self.drafts.setdefault(key, draft) is not draft:
+                self.drafts[key].absorb(draft)
+            self._dots, self.durable = later.dots, self.durable or later.durable
         self.local_bytes += later.local_bytes
+        self.op_bytes += later.op_bytes
         self.result_bytes += later.result_bytes
         self.undo.extend(later.undo)
 
@@ -499,6 +525,10 @@ class TurnBuffer:
         if key in self.strong:
             return True, self.strong[key]
         return (False, None) if self.earlier is None else self.earlier.shown(key)
+
+    def draft_of(self, key: str) -> Draft | None:
+        """Return the pending changes to a CRDT, which may be those of earlier turns."""
+        return self.drafts.get(key) or (self.earlier and self.earlier.drafts.get(key))
 
     # --- commit and rollback ----------------------------------------------------------------------
 

@@ -85,7 +85,9 @@ class Committer:
 
         A turn that might be refused commits alone, so that the refusal fails no other turn.
         """
-        is_special = buffer.commits_alone or buffer.drafts or buffer.large or buffer.notes
+        is_special = buffer.commits_alone or buffer.large or buffer.notes
+        if buffer.drafts and not buffer.has_replayable_drafts:
+            return False
         has_options = buffer.sessions or buffer.wait_for > 1 or (buffer.puts and not buffer.durable)
         if (
             is_special
@@ -96,14 +98,14 @@ class Committer:
             return False
         if sys.getrefcount(buffer.receipt) > 2:  # the agent has kept it, to read it in a later turn
             return False
-        is_strong, usage = buffer.strong or buffer.rows, self._progress.usage
+        is_strong, usage = buffer.has_strong, self._progress.usage
         if not (is_strong or buffer.puts):
             return shared is not None
-        if is_strong and shared is not None and not (shared.strong or shared.rows):
+        if is_strong and shared is not None and not shared.has_strong:
             return False  # the earlier turns need no majority
         writes = size_bytes = 0
         for part in filter(None, (buffer, shared)):
-            writes += len(part.strong) + len(part.rows) + len(part.puts)
+            writes += len(part.strong) + len(part.rows) + len(part.puts) + len(part.drafts)
             size_bytes += part.strong_bytes + part.local_bytes + part.result_bytes
         room_bytes = min(SHARED_BYTES_MAX, usage.bytes_max - usage.total)
         is_certain = usage.known and not (
@@ -351,7 +353,8 @@ class Committer:
             keys = self._progress.keys
             what = f"agent {keys.agent!r}"
             return await self._core.wait_held(keys.turns, update.seq, buffer.wait_for, until, what)
-        if buffer.durable:
+        is_covered = buffer.weakest == "strong" and not buffer.sessions  # by its redo record
+        if buffer.durable and not is_covered:
             await plane.durable.wait(update.seq, until)
         else:
             await plane.breathe()
@@ -382,7 +385,7 @@ class Committer:
             receipt.turn = self._progress.mark.number
             stamp = max(stamp, update.stamp)
             # A session must not wait for an update that a crash could lose.
-            if buffer.durable or buffer.wait_for > 1:
+            if plane.replica.durable >= update.seq or buffer.wait_for > 1:
                 vector = {plane.replica.actor: update.seq}
         receipt.past = Past(vector, index, stamp)
         for session in buffer.sessions:

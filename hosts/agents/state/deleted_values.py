@@ -71,7 +71,7 @@ async def _free_all(progress: Progress) -> None:
         if failures:
             await asyncio.sleep(backoff_s(failures, BACKOFF_FIRST_S, BACKOFF_MAX_S))
         failures += 1
-        is_safe = plane.replica.durable >= deleted.seq and not progress.is_only_here(deleted.seq)
+        is_safe = not progress.is_only_here(deleted.seq)
         if is_safe and progress.holder.holds and not progress.holder.degraded:
             command = commands.put_stamped(key, None, 0, NAMESPACE, version=record.version)
             with suppress(QuorateError):

@@ -137,6 +137,7 @@ class AgentLogStorage(BaseLogStorage):
 
         The turn's later reads of a CRDT apply its operations to this host's copy."""
         buffer = self.turns.writing(key)
+        buffer.commits_alone = True
         await self._reads.bring(key, self._plane.until(options.get("timeout")))
         return buffer
 
@@ -169,6 +170,7 @@ class ActivationStrand:
     async def append(self, event: Event, options: dict[str, Any], storage: Any) -> Written:
         """Append an event in the current turn, assigning its strand, number and stamp."""
         buffer = self._storage.turns.writing(self._keys.log)
+        buffer.commits_alone = True  # its number follows the committed events
         wanted = parse_write(
             {name: value for name, value in options.items() if value is not None},
             "eventual",
@@ -231,11 +233,8 @@ class StrongRecords:
 
     def _value(self, key: str) -> Any:
         buffer = self._storage.turns.mine()
-        if buffer is not None and key in buffer.strong:
-            value = buffer.strong[key]
-        else:
-            value = self._progress.keyspace.record(key).value
-        return decoded(value)
+        is_written, value = (False, None) if buffer is None else buffer.shown(key)
+        return decoded(value if is_written else self._progress.keyspace.record(key).value)
 
     def length(self) -> int:
         return self._head()[0]

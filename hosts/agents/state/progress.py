@@ -155,14 +155,14 @@ class Progress:
         return self.keyspace.whole or self.keyspace.is_home(self.keys.turns)
 
     def is_only_here(self, seq: int) -> bool:
-        """Return whether too few other owners are known to have this local update.
+        """Return whether too few disks are known to have this local update.
 
-        It needs one, and as many of the reachable ones as make a majority with this host. 0 stands
-        for an update that came from another owner's disk before this activation.
+        It needs this host's, another owner's, and as many reachable ones as make a majority. 0
+        stands for an update that came from another owner's disk before this activation.
         """
         plane, owners = self.plane, self.keyspace.homes(self.keys.turns)
-        if not seq or owners == plane.me:
-            return False
+        if not seq or owners == plane.me or plane.replica.durable < seq:
+            return plane.replica.durable < seq
         holders = set(plane.replica.holders(self.keyspace.name, self.keys.turns, seq))
         reachable = sum(host != plane.host_id and plane.context.is_up(host) for host in owners)
         needed = min(reachable, (len(plane.replica.others()) + 1) // 2)

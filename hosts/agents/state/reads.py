@@ -144,7 +144,7 @@ class StateReads:
                     actor = self._plane.replica.actor
                     return view._replace(version=Version(actor, 0, buffer.stamps.get(key, 0)))
                 return view
-            draft = buffer.drafts.get(key)
+            draft = buffer.draft_of(key)
             if draft is not None:
                 crdt = draft.draw(self._plane.replica.read(core.name, key))
                 data = codec.recode(crdt.value_for(among[1:]) if among else crdt.value())
@@ -261,9 +261,9 @@ class StateReads:
             return state
         raise WrongType(f"{self._progress.keys.what(key)} is a {state.kind}, not a {kind}")
 
-    def refuse_crdt(self, key: str) -> None:
+    def refuse_crdt(self, key: str, buffer: TurnBuffer) -> None:
         """Raises `WrongType` if the key holds a CRDT."""
-        state = self._core.crdt(key)
+        state = self._core.crdt(key) or (buffer.earlier and buffer.earlier.drafts.get(key))
         if state is not None:
             raise WrongType(
                 f"{self._progress.keys.what(key)} is a {state.kind}, which does not accept plain "

@@ -6,7 +6,7 @@ Invariant: an entry leaves the records only when enough owners of the state have
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorate.core.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
@@ -20,6 +20,9 @@ from quorate.hosts.agents.state.markers import (
     encode_redo,
 )
 from quorate.hosts.agents.state.progress import ClosedRedo, Progress
+
+DISK_POLL_S: Final = 0.05
+"""The records may also wait for this host's own disk, which sends no acknowledgement."""
 
 
 class RedoPlan(NamedTuple):
@@ -64,7 +67,7 @@ async def plan_redo(
                 "earlier turns; the turn was rolled back",
                 retry_after=FULL_RETRY_AFTER_S,
             )
-        await plane.wait_for_ack(until)
+        await plane.wait_for_ack(min(until, plane.clock.monotonic() + DISK_POLL_S))
         plane.check()
     return plan
 
