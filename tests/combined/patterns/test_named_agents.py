@@ -101,7 +101,7 @@ async def test_agents_are_listed_counted_and_stopped_by_pattern(nodes):
     assert agents.count() == 3
     found = [(agent.name, agent.meta) for agent in agents.find("user:123")]
     assert found == [(name, {"model": "parrot"}) for name in names[1:]]
-    assert (await agents.stop_matching("user:123"), agents.count()) == (2, 1)
+    assert (await agents.stop_matching("*user:123*"), agents.count()) == (2, 1)
 
 
 async def test_agent_dies_when_owner_dies(nodes):

@@ -75,7 +75,7 @@ CHANGES: dict[str, tuple[str, object]] = {
     "post_v1_agents_name_restart": ("agents/till/restart", None),
     "post_v1_agents_name_move": ("agents/till/move", {"to": "b"}),
     "delete_v1_agents_name": ("agents/till", None),
-    "post_v1_agents_stop_matching": ("agents:stop-matching", {"text": "nobody"}),
+    "post_v1_agents_stop_matching": ("agents:stop-matching", {"text": "nobody*"}),
     "post_v1_hosts_id_drain": ("hosts/a/drain", {}),
     "post_v1_members": ("members", {"id": "c", "address": "127.0.0.1:1", "role": "learner"}),
     "post_v1_members_member_promote": ("members/b/promote", None),

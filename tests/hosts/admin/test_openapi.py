@@ -141,7 +141,7 @@ async def _end(ask: Tour) -> None:
     lease = (await ask("POST /v1/leases", {"ttl": 600}))["lease"]
     start = {"class": f"{Shop.__module__}:Shop", "name": "y", "owners": [{"lease": lease}]}
     await ask("POST /v1/agents", {**start, "place_within": 60})
-    await ask("POST /v1/agents:stop-matching", {"text": "y"})
+    await ask("POST /v1/agents:stop-matching", {"text": "*y*"})
     await ask("PUT /v1/names/{name}", {"value": 1, "lease": lease}, name="billing")
     await ask("POST /v1/leases/{lease}/keepalive", lease=lease)
     await ask("POST /v1/queues/{name}/jobs/{id}/cancel", id="nothing")

@@ -37,10 +37,10 @@ async def test_a_request_stops_those_that_lived_when_it_came(harness: AgentClust
     names = [harness.name("many") for _ in range(4)]
     for name in names[:3]:
         await a.start(Scribe, name)
-    assert await b.stop_matching("many", request_id="r-1") == 3
+    assert await b.stop_matching("*many*", request_id="r-1") == 3
     await a.start(Scribe, names[3])
-    assert await a.stop_matching("many", request_id="r-1", retry=2) == 0
-    assert await a.stop_matching("many") == 1
+    assert await a.stop_matching("*many*", request_id="r-1", retry=2) == 0
+    assert await a.stop_matching("*many*") == 1
 
 
 async def test_calls_that_set_a_value_can_be_repeated(harness: AgentCluster) -> None:

@@ -102,7 +102,7 @@ async def test_draining_a_host_fails_no_call(harness: AgentCluster) -> None:
     await asyncio.gather(*callers)
     assert all(a.agents.look(name).host != "c" for name in names)  # type: ignore[union-attr]
     await a.agents.undrain("c")
-    assert await a.agents.stop_matching("drained") == len(names)
+    assert await a.agents.stop_matching("*drained*") == len(names)
 
 
 @pytest.mark.runner(run=run_scenario)

@@ -47,7 +47,7 @@ def test_a_start_a_move_and_an_end_are_seen(harness: AgentCluster) -> None:
         await acts.agents.stop(name)
         await looks.agents.start(Scribe, name, hints={"host": looks.id})
         assert (await acts.agents.whereis(name)).host == looks.id
-        assert await third.agents.stop_matching(name) == 1
+        assert await third.agents.stop_matching(f"{name}*") == 1
         assert await acts.agents.list(name) == []
 
     for acts, looks, third in turns(harness):

@@ -106,7 +106,7 @@ async def test_lists_are_pages_in_the_order_of_names(harness: AgentCluster) -> N
     assert [one.name for one in (*first, *rest)] == names
     assert a.agents.count(tag) == 25
     assert [one.name for one in a.agents.list(f"{tag}/*3")] == [names[3], names[13], names[23]]
-    assert await a.agents.stop_matching(tag) == 25
+    assert await a.agents.stop_matching(f"*{tag}*") == 25
     assert a.agents.count(tag) == 0
 
 

@@ -8,6 +8,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_for_hours
+from quorate.hosts.agents.messaging.streams import StreamWriter
 from quorate.hosts.agents.runs.rows import RunRow
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.model import failed_agents
@@ -67,10 +68,6 @@ class Account(quorate.Agent):
         yield 2
         await pause(1)
         await self.state.put("balance", 1)
-
-    async def lines_without_write(self):
-        yield 2
-        await pause(1)
 
 
 class Shop(quorate.Agent):
@@ -274,23 +271,17 @@ async def test_an_error_after_a_stop_warns_of_lost_writes(usage_log, writes, rai
 
 
 @pytest.mark.parametrize(
-    ("method", "last", "warnings"),
-    [
-        ("lines", 1, 0),
-        ("lines", 2, 1),
-        ("lines", None, 0),
-        ("lines_then_write", 2, 1),
-        ("lines_without_write", 2, 0),
-    ],
+    ("method", "last", "balance"),
+    [("lines", 1, 0), ("lines", 2, 1), ("lines", None, 1), ("lines_then_write", 2, 1)],
 )
-async def test_leaving_a_stream_at_its_last_item_warns(usage_log, method, last, warnings):
+async def test_only_a_reader_that_misses_items_discards_writes(usage_log, method, last, balance):
     async with one_on_b(Account) as (_, account):
         async with aclosing(getattr(account, method)()) as lines:
             async for line in lines:
                 if line == last:
                     break
-        assert await account.add(0) == (last is None)
-        assert len(usage_log()) == warnings
+        assert await account.add(0) == balance
+        assert not usage_log()
 
 
 # --- injected bugs --------------------------------------------------------------------------------
@@ -325,9 +316,9 @@ async def test_leaving_a_stream_at_its_last_item_warns(usage_log, method, last, 
             {"writes": True, "raises": True},
         ),
         (
-            (TurnBuffer, "has_writes", False),
-            test_leaving_a_stream_at_its_last_item_warns,
-            {"method": "lines", "last": 2, "warnings": 1},
+            (StreamWriter, "let_finish", lambda *_: False),
+            test_only_a_reader_that_misses_items_discards_writes,
+            {"method": "lines", "last": 2, "balance": 1},
         ),
     ],
 )

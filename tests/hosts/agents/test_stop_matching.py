@@ -1,4 +1,4 @@
-"""The warning about a search string that ends inside a segment of a name."""
+"""`stop_matching` needs a wildcard, and stops what `list` shows."""
 
 import pytest
 
@@ -9,19 +9,14 @@ from tests.hosts.agents.runs.hosts import one_on_b
 class Plain(quorate.Agent): ...
 
 
-@pytest.mark.parametrize(
-    ("text", "names", "warnings"),
-    [
-        ("user:7", ["user:7", "user:70", "user:71:chat"], 1),
-        ("user:7", ["user:7", "user:7:a", "user:7/b", "user:7_c", "user:70:user:7"], 0),
-        ("user:", ["user:70"], 0),
-        ("user:7*", ["user:70"], 0),
-    ],
-)
-async def test_only_a_match_inside_a_segment_is_reported(text, names, warnings, caplog):
+async def test_only_the_agents_that_a_pattern_lists_are_stopped():
     async with one_on_b(Plain) as (cluster, _):
         agents = cluster.hosts["a"].agents
-        for name in names:
+        for name in ("superuser:7:a", "user:7", "user:70:a", "user:7:a"):
             await agents.start(Plain, name)
-        assert await agents.stop_matching(text) == len(names)
-    assert caplog.text.count("inside a segment") == warnings
+        for text in ("user:7", ""):
+            with pytest.raises(quorate.UsageError, match="nothing was stopped"):
+                await agents.stop_matching(text)
+        assert await agents.stop_matching("user:7:*") == 1
+        left = [agent.name for agent in await agents.list("*user*")]
+        assert left == ["superuser:7:a", "user:7", "user:70:a"]

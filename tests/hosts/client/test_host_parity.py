@@ -146,7 +146,7 @@ async def owners(one: Client) -> None:
         pass
     async with one.session() as session:
         await one.agents.start(Shop, "of/session", owner=session)
-        assert await one.agents.stop_matching("nobody") == 0
+        assert await one.agents.stop_matching("nobody*") == 0
         assert len(await one.agents.list("of/*")) == 1
     assert await one.agents.list("of/*") == []
     with pytest.raises(quorate.OwnerDead):

@@ -104,7 +104,7 @@ REFUSED: dict[str, Callable[[Host], Awaitable[Any]]] = {
     "agents.start": lambda h: h.agents.start(Counter, "x"),
     "agents.stop": lambda h: h.agents.stop("counter"),
     "agents.restart": lambda h: h.agents.restart("counter"),
-    "agents.stop_matching": lambda h: h.agents.stop_matching("count"),
+    "agents.stop_matching": lambda h: h.agents.stop_matching("count*"),
     "agents.spawn": lambda h: h.agents.spawn(Counter),
     "agents.drain": lambda h: h.agents.drain(),
     "agents.set_labels": lambda h: h.agents.set_labels({"x": "y"}),

@@ -33,6 +33,10 @@ class Busy(quorate.Agent):
     async def keep_context(self):
         actions["context"] = contextvars.copy_context()
 
+    async def keep_context_of_executor(self):
+        loop = asyncio.get_running_loop()
+        actions["context"] = await loop.run_in_executor(None, contextvars.copy_context)
+
     @quorate.durable
     async def in_step(self):
         def act():
@@ -149,8 +153,9 @@ def test_a_thread_sends_nothing_if_they_are_lost(monkeypatch, host, client, busy
 
 
 @pytest.mark.parametrize("kind", ["job", "kv.put", "store", "publish", "own loop: job"])
-def test_a_thread_of_a_replaced_instance_is_refused(host, client, busy, kind):
-    busy.keep_context()
+@pytest.mark.parametrize("method", ["keep_context", "keep_context_of_executor"])
+def test_a_thread_of_a_replaced_instance_is_refused(host, client, busy, kind, method):
+    getattr(busy, method)()
     actions["context"].run(CALLS[kind], host, client)
     host.agents.start(Busy, "busy", on_conflict="replace")
     with pytest.raises(quorate.Fenced, match="replaced"):

@@ -1,0 +1,205 @@
+"""Agent state is strong unless the program says otherwise, and allows as much as eventual state."""
+
+import asyncio
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.hosts.agents.state.agent_state import AgentState
+from quorate.hosts.agents.state.buffer import Draft
+from quorate.hosts.agents.state.progress import Progress
+from quorate.hosts.agents.state.recovery import Recovery
+from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
+from tests.async_tests import run_test
+from tests.hosts.agents.runs.hosts import one_on_b, pause
+
+receipts = []
+
+
+class Tally(quorate.Agent):
+    async def add(self, kind, fails=False):
+        if kind == "value":
+            await self.state.update("value", lambda count: count + 1, default=0)
+        elif kind == "counter":
+            await self.state.pn_counter("counter").increment()
+        elif kind == "set":
+            await self.state.or_set("set").add(await self.count(kind))
+        else:
+            await self.state.events("log").append(0)
+        if fails:
+            raise ValueError("rolled back")
+        return await self.count(kind)
+
+    async def count(self, kind):
+        if kind == "value":
+            return await self.state.get("value", default=0)
+        if kind == "counter":
+            return await self.state.pn_counter("counter").value()
+        if kind == "set":
+            return len(await self.state.or_set("set").value())
+        return await self.state.events("log").version()
+
+    async def write(self, options):
+        receipts.append(await self.state.put("key", 1, **options))
+        await self.state.pn_counter("counter").increment(**options)
+
+    async def fill(self, keys, size_bytes):
+        for key in range(keys):
+            await self.state.put(str(key), bytes(size_bytes))
+
+    async def read(self, after):
+        log = self.state.events("log")
+        return len(await log.read(after=after)), await log.version()
+
+
+class Split(Tally):
+    partition = "split_brain"
+
+
+class Sharing(Tally):
+    share_commits = True
+
+
+class Small(Tally):
+    state_bytes_max = 100_000
+
+
+KINDS = ["value", "counter", "set", "log"]
+
+
+@asynccontextmanager
+async def on_a_follower(hosts=3, **settings):
+    async with VirtualCluster.local(hosts, **settings) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Tally)
+            await host.agents.ready(30)
+        leader = await cluster.leader()
+        home = next(host for host in cluster.hosts.values() if host is not leader)
+        tally = await home.agents.start(Tally, "one", hints={"host": home.id})
+        yield cluster, home, tally, leader.agents.get("one").options(timeout=30, retry=30)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_an_acknowledged_turn_outlives_its_host(kind):
+    async with on_a_follower() as (cluster, home, tally, elsewhere):
+        acknowledged = await tally.add(kind)
+        network = cluster.world.network
+        network.block_all(network.of(home.id), 0.0)
+        with suppress(quorate.Unavailable):
+            acknowledged = await tally.add(kind)
+        await cluster.kill(home)
+        assert await elsewhere.count(kind) == acknowledged
+
+
+async def test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch):
+    async with on_a_follower() as (cluster, home, tally, elsewhere):
+        leader = await cluster.leader()
+        third = next(host for host in cluster.hosts.values() if host not in (home, leader))
+        await third.agents.drain()
+        replica, ask = leader.runtime.stores.replica, RecoveryRpc.ask
+        answers_at = asyncio.get_running_loop().time() + 10
+
+        async def ask_late(*args):
+            if asyncio.get_running_loop().time() < answers_at:
+                raise quorate.Timeout("the peer is busy")
+            return await ask(*args)
+
+        monkeypatch.setattr(RecoveryRpc, "ask", ask_late)
+        monkeypatch.setattr(replica, "receive", lambda *_: None)
+        for _ in range(3):
+            await tally.add("set")
+            await pause(0.1)
+        await cluster.kill(home)
+        assert await elsewhere.count("set") == 3
+
+
+@pytest.mark.parametrize(
+    ("cls", "options", "is_strong"),
+    [
+        (Tally, {}, True),
+        (Tally, {"durable": True}, True),
+        (Tally, {"durable": False}, False),
+        (Tally, {"wait_for": 2}, False),
+        (Tally, {"consistency": "eventual"}, False),
+        (Split, {}, False),
+    ],
+)
+async def test_what_an_unset_level_means(cls, options, is_strong):
+    async with one_on_b(cls) as (_, tally):
+        await tally.write(options)
+        assert (receipts[-1].level == "strong") == (receipts[-1].index is not None) == is_strong
+
+
+async def test_an_unset_level_is_eventual_during_an_upgrade():
+    async with on_a_follower(command_version_max=11) as (_, _, tally, _):
+        await tally.write({})
+        assert receipts[-1].index is None
+        await tally.fill(2000, 1)
+        with pytest.raises(quorate.LimitExceeded, match="120 strong writes"):
+            await tally.options(consistency="strong").fill(121, 1)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_turns_that_share_a_commit_see_each_other_and_fail_alone(kind):
+    async with one_on_b(Sharing) as (cluster, tally):
+        await tally.add(kind)
+        calls = [tally.add(kind, fails=number % 4 == 0) for number in range(80)]
+        counts = await asyncio.gather(*calls, return_exceptions=True)
+        assert [count for count in counts if type(count) is int] == list(range(2, 62))
+        assert cluster.hosts["b"].runtime.agents.live["one"].commits < 20
+        await cluster.kill("b")
+        assert await tally.options(timeout=30, retry=30).count(kind) == 61
+
+
+async def test_eventual_state_that_becomes_strong_counts_once():
+    async with one_on_b(Small) as (_, tally):
+        await tally.options(consistency="eventual").fill(9, 10_000)
+        await tally.fill(9, 10_000)
+        with pytest.raises(quorate.LimitExceeded):
+            await tally.fill(11, 10_000)
+
+
+async def test_a_log_of_eventual_events_keeps_its_version_and_cursors():
+    async with one_on_b(Tally) as (_, tally):
+        eventual = tally.options(consistency="eventual")
+        cursors = [await eventual.add("log") for _ in range(4)]
+        assert await tally.read(cursors[1]) == [2, cursors[3]]
+        with pytest.raises(quorate.UsageError, match="no strong event 2"):
+            await tally.read(2)
+        version = await tally.add("log")
+        assert sum(version.values()) == 5
+        assert [(await tally.read(after))[0] for after in (cursors[1], version)] == [3, 0]
+
+
+@pytest.mark.parametrize(
+    ("bug", "test", "arguments"),
+    [
+        (
+            (Progress, "has_safe_defaults", False),
+            test_an_acknowledged_turn_outlives_its_host,
+            {"kind": "value"},
+        ),
+        (
+            (AgentState, "is_strong", False),
+            test_an_acknowledged_turn_outlives_its_host,
+            {"kind": "counter"},
+        ),
+        (
+            (Draft, "absorb", lambda *_: None),
+            test_turns_that_share_a_commit_see_each_other_and_fail_alone,
+            {"kind": "counter"},
+        ),
+    ],
+)
+def test_an_injected_bug_is_found(monkeypatch, bug, test, arguments):
+    monkeypatch.setattr(*bug)
+    with pytest.raises(AssertionError):
+        run_test(test, **arguments)
+
+
+async def test_a_recovery_that_ignores_a_gap_is_found(monkeypatch):
+    monkeypatch.setattr(Recovery, "_refuse_gap", lambda *_: None)
+    with pytest.raises(AssertionError):
+        await test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch)
