@@ -28,6 +28,7 @@ heard: dict[tuple[str, int], asyncio.Future[None]] = {}
 class Echo(quorate.Agent):
     """Echoes its argument, optionally after a delay or a strong or eventual state write."""
 
+    consistency = "eventual"
     kind = "bench.Echo"
 
     async def ask_number(self, n: int) -> int:
@@ -75,10 +76,11 @@ class Counter(quorate.Agent):
 class Heavy(quorate.Agent):
     """Holds a large state, in the store or in memory, for the benchmark of moves."""
 
+    consistency = "eventual"
     kind = "bench.Heavy"
 
     async def fill_store(self, size_bytes: int) -> None:
-        """Add state in chunks at the default level. `size_bytes` must fit in one turn."""
+        """Add state in chunks. `size_bytes` must fit in one turn."""
         before = len(await self.state.keys("piece/"))
         for n, start in enumerate(range(0, size_bytes, PIECE_BYTES), before):
             piece = os.urandom(min(PIECE_BYTES, size_bytes - start))

@@ -40,6 +40,8 @@ FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 class Visitor(Agent):
     """A short-lived agent that makes an ordinary write and a strong write."""
 
+    consistency = "eventual"
+
     async def stay(self, number: int) -> int:
         await self.state.put("seen", number)
         await self.state.put("counted", number, consistency="strong")

@@ -41,6 +41,7 @@ class AgentProcess:
 class Worker(Agent):
     """An agent that executes plans and records what it does."""
 
+    consistency = "eventual"
     kind: ClassVar[str] = "worker"
     crashes_max = 1000  # its hosts are killed on purpose
     idle_after_s: ClassVar[float | None] = 0.7

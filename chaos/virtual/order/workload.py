@@ -70,6 +70,7 @@ class Senders:
 class Party(Agent):
     """A receiver or a sender, according to its name."""
 
+    consistency = "eventual"
     kind = "order.Party"
     crashes_max = 1000  # its hosts are killed on purpose
     senders: ClassVar[Senders]

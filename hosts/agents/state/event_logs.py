@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from inspect import unwrap
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from quorate.consistency.events.event import (
@@ -290,6 +291,12 @@ class StrongRecords:
         return None
 
 
+class _AgentLog(EventLog):
+    """Its appends are buffered, so they need not wait for the commit of earlier turns."""
+
+    append = unwrap(EventLog.append)
+
+
 @dataclass(eq=False, repr=False, slots=True)
 class AgentLogs:
     """The logs of one activation, by name."""
@@ -323,6 +330,6 @@ class AgentLogs:
             found = self._parts[name] = (parts, storage)
         parts, storage = found
         storage.read_level = read_level({}, consistency or "strong", name, crdt=False)
-        return EventLog(
+        return _AgentLog(
             storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
         )

@@ -33,11 +33,12 @@ class Invoices(quorate.Agent):
         return await self.state.get("last", default=0)
 
 
-class Strong(Invoices):
-    consistency = "strong"
+class Eventual(Invoices):
+    consistency = "eventual"
 
 
 class Declining(Invoices):
+    consistency = "eventual"
     share_commits = False
 
 
@@ -83,7 +84,7 @@ async def ask(proxy, count, seconds=0):
 # --- loads that need no sharing -------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("cls", [Invoices, Strong])
+@pytest.mark.parametrize("cls", [Invoices, Eventual])
 async def test_a_crash_repeats_at_most_one_external_effect(cls):
     async with started(cls) as (proxy, _, cluster):
         calls = asyncio.gather(*(proxy.issue() for _ in range(100)), return_exceptions=True)
@@ -160,7 +161,7 @@ async def test_a_class_that_declines_sharing_refuses_a_flood():
     [
         (Invoices, 1, 0.003, 10_000),
         (Invoices, 3, 0.03, 2000),
-        (Invoices, 5, 0.03, 200),
+        (Eventual, 5, 0.03, 200),
         (Invoices, 1, 0.3, 100),
         (Waiting, 1, 0.03, 1100),
     ],

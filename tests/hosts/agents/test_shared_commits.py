@@ -17,6 +17,7 @@ received, actions = [], {}
 
 
 class Counter(quorate.Agent):
+    consistency = "eventual"
     share_commits = True
     state_bytes_max = 20_000
 
@@ -81,6 +82,8 @@ class Receiver(quorate.Agent):
 
 
 class Announcer(quorate.Agent):
+    consistency = "eventual"
+
     async def on_start(self):
         received.append("")
 

@@ -18,6 +18,8 @@ def total(state, event):
 
 
 class Keeper(quorate.Agent):
+    consistency = "eventual"
+
     async def owners(self):
         progress = self.state._progress
         return progress.keyspace.homes(progress.keys.turns)

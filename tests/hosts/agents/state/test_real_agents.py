@@ -17,6 +17,7 @@ from tests.scenarios import FAST
 class Cart(Agent):
     """Writes in both planes, a CRDT and a log in each turn."""
 
+    consistency = "eventual"
     kind = "tests.state.Cart"
     eager = True
     idle_after_s = 0.5

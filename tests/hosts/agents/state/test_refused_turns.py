@@ -31,6 +31,8 @@ PATHS = {"fast": {}, "general": {"durable": False}, "strong": {"consistency": "s
 
 
 class Wallet(quorate.Agent):
+    consistency = "eventual"
+
     async def write(self, target: str, amount: int) -> None:
         if target == "counter":
             await self.state.pn_counter(target).increment(amount)

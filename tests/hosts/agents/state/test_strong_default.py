@@ -98,7 +98,8 @@ async def test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch
         leader = await cluster.leader()
         third = next(host for host in cluster.hosts.values() if host not in (home, leader))
         await third.agents.drain()
-        replica, ask = leader.runtime.stores.replica, RecoveryRpc.ask
+        replica = home.runtime.stores.replica
+        send, ask = replica.send, RecoveryRpc.ask
         answers_at = asyncio.get_running_loop().time() + 10
 
         async def ask_late(*args):
@@ -107,7 +108,7 @@ async def test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch
             return await ask(*args)
 
         monkeypatch.setattr(RecoveryRpc, "ask", ask_late)
-        monkeypatch.setattr(replica, "receive", lambda *_: None)
+        monkeypatch.setattr(replica, "send", lambda to, *rest: to == leader.id or send(to, *rest))
         for _ in range(3):
             await tally.add("set")
             await pause(0.1)
