@@ -32,6 +32,7 @@ async def block(network, links, seconds):
 
 class Messenger(quorate.Agent):
     kind = "unconfirmed.Messenger"
+    consistency = "eventual"  # so that its tells and jobs pass the outbox
     share_commits = True
 
     def __init__(self):
