@@ -30,13 +30,13 @@ LOST: Final = b"\0"
 ENDED: Final = "its lease expired or was revoked"
 
 
-class Cluster(Protocol):
+class GroupIdentity(Protocol):
     """The part of a group transport that identifies its cluster."""
 
     def group_id(self) -> str: ...
 
 
-class Validity(Protocol):
+class LeaseStatus(Protocol):
     """The part of `Lease` that this module uses."""
 
     @property
@@ -63,8 +63,8 @@ class Grant:
         self,
         claim: bytes,
         what: str,
-        cluster: Cluster,
-        lease: Validity | None = None,
+        cluster: GroupIdentity,
+        lease: LeaseStatus | None = None,
         now: Callable[[], float] = float,
     ) -> None:
         self.claim = claim
@@ -83,7 +83,7 @@ class Grant:
         """Likewise for each `write_in_flight` block that began while the lock was held."""
         self._waiters: dict[Callable[[], object], None] = {}
 
-    def is_in(self, cluster: Cluster) -> bool:
+    def is_in(self, cluster: GroupIdentity) -> bool:
         """Return whether the lock belongs to the cluster that a transport reaches."""
         group_id = self._group_id or self.cluster.group_id()
         return cluster is self.cluster or "" != group_id == cluster.group_id()
@@ -99,6 +99,12 @@ class Grant:
         """Refuse all further writes under this grant."""
         self.why_lost = self.why_lost or why
         self.state = "lost"
+        self.notify()
+
+    def end(self, why_lost: str) -> None:
+        """Record the outcome of the release, which is clean without a reason for a loss."""
+        self.why_lost = self.why_lost or why_lost
+        self.state = "lost" if self.why_lost else "released"
         self.notify()
 
     def count_off(self, in_flight: list[None]) -> None:
@@ -156,7 +162,7 @@ class Fence:
                 self.releasing = grant
         self.claims = LOST if self.lost else b"".join([grant.claim for grant in grants])
 
-    def begin(self, cluster: Cluster | None) -> Fence | None:
+    def begin(self, cluster: GroupIdentity | None) -> Fence | None:
         """Count a write to `cluster`, or to any. Return the fence to send and then `end`."""
         is_current = True
         for grant in self.grants:
@@ -174,7 +180,7 @@ class Fence:
         Fence(tuple(grant for grant in self.grants if grant not in grants)).end()
         return current
 
-    def current(self, cluster: Cluster | None) -> Fence | None:
+    def current(self, cluster: GroupIdentity | None) -> Fence | None:
         """Return the part of this fence that applies to a write to `cluster` now."""
         for grant in self.grants:
             grant.check_lease()
@@ -242,7 +248,7 @@ def batch_key(fence: Fence | None) -> object:
     return fence and (fence.grants, fence.pinned)
 
 
-def refuse_if_lost(cluster: Cluster) -> None:
+def refuse_if_lost(cluster: GroupIdentity) -> None:
     """Raise `LockLost` if the caller is fenced by a lock of `cluster` that is known to be lost."""
     fence = current_fence.get()
     if fence is not None and (fence := fence.current(cluster)) and fence.lost:

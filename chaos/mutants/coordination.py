@@ -13,7 +13,7 @@ from quorate.core.group.guard_and_barrier_rows import Row
 from quorate.core.group.guards import guards, ledger, local_quota
 from quorate.core.group.lease_validity import LeaseValidity
 from quorate.core.machine import locks, machine
-from quorate.core.machine.fences import Fences
+from quorate.core.machine.claim_checks import ClaimChecks
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant
 from quorate.hosts.client import interface
@@ -82,18 +82,21 @@ def by_own_slots(line: Iterable[Claimant]) -> Iterator[Claimant]:
     return (one for ahead, one in enumerate(line) if ahead < locks.decode_owner(one.owner)[0])
 
 
-class UncheckedFences(Fences):
+class UncheckedClaims(ClaimChecks):
     """Only the sender checks that a write's lock is held."""
 
     def holds(self, fence: bytes) -> bool:
         return True
 
 
-def unfenced_at_once(grant: Any, release: Any, end_grant: Any = claims._end_grant) -> Any:  # pyright: ignore[reportPrivateUsage]
+RELEASE_HELD = claims.Claim._release_held  # pyright: ignore[reportPrivateUsage]
+
+
+def unfenced_at_once(claim: Any, grant: Any, *args: Any) -> Any:
     """A fence ends when its release is sent, before the answer can show a loss."""
     if grant.state != "lost":
         grant.state = "released"
-    return end_grant(grant, release)
+    return RELEASE_HELD(claim, grant, *args)
 
 
 CUTS: dict[str, Any] = {"kinds": ("isolate", "halves")}
@@ -124,8 +127,10 @@ MUTANTS = (
     ),
     mutant("barriers", "party-in-two-rounds", (barriers, "waiting_in", with_those_who_passed)),
     mutant("sharing", "reader-beside-a-writer", (locks, "holding", by_own_slots)),
-    mutant("fences", "fence-checked-by-sender", (machine, "Fences", UncheckedFences), world=CUTS),
-    mutant("fences", "fence-ended-early", (claims, "_end_grant", unfenced_at_once)),
+    mutant(
+        "fences", "fence-checked-by-sender", (machine, "ClaimChecks", UncheckedClaims), world=CUTS
+    ),
+    mutant("fences", "fence-ended-early", (claims.Claim, "_release_held", unfenced_at_once)),
     live_only(
         "lease-kept-beyond-its-end",
         (leases, "LeaseValidity", NonExpiringValidity),

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from quorate.core.errors import Overloaded, QuorateError, RemovedFromCluster, Unavailable
+from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine.commands import Command
@@ -21,7 +21,6 @@ T = TypeVar("T")
 TRY_S = 2.0
 PAUSE_S = 0.5
 SIZE_BYTES = 64
-SCOPE = "release"
 
 
 class BackgroundReleases:
@@ -33,29 +32,22 @@ class BackgroundReleases:
 
     def soon(self, command: Command) -> asyncio.Task[Result | None]:
         """Propose the command in a task that retries, and returns the result if there is one."""
-        return self._tasks.spawn(self._until_answered(command, None))
-
-    def once(self, command: Command) -> asyncio.Task[Result | None]:
-        """Like `soon`, but a repeat has the result of the attempt that was applied."""
-        return self._tasks.spawn(self._until_answered(command, self._group.once.name(None, 1)))
+        return self._tasks.spawn(self.until_answered(command))
 
     def run(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Like `soon`, for cleanup that needs more than one command."""
         return self._tasks.spawn(work)
 
-    async def _until_answered(self, command: Command, request_id: str | None) -> Result | None:
-        once, error_log = self._group.once, self._group.error_log
-        retries = error_log.retries("the release of a lock or lease")
-        with retries as failed, once.tracker.using(request_id):
+    async def until_answered(self, command: Command) -> Result | None:
+        """Repeat the command, and return the result of its last attempt if there is one."""
+        with self._group.error_log.retries("the release of a lock or lease") as failed:
             while not self._group.stopped:
                 try:
-                    return (await once.propose(SCOPE, command, SIZE_BYTES, TRY_S, request_id))[2]
+                    return (await self._group.propose(command, SIZE_BYTES, TRY_S))[2]
                 except RemovedFromCluster:
                     break
                 except Unavailable as error:
                     failed(error)
-                    if isinstance(error, Overloaded):  # request IDs may have run out
-                        request_id = None
                     await asyncio.sleep(PAUSE_S)
                 except QuorateError:
                     break

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
@@ -26,8 +27,8 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.group.txn import IsHeld
 from quorate.core.group.wait_queue import ClaimId, Kind
 from quorate.core.machine import argument_checks, commands, locks, results
+from quorate.core.machine.claim_checks import encode_claim
 from quorate.core.machine.commands import Command
-from quorate.core.machine.fences import encode_claim
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker, Retry, backoff_s
 from quorate.core.tasks import resolve, shield
@@ -386,21 +387,36 @@ class Claim:
         leases = self._claims.leases
         if grant is not None:
             grant.check_lease()
-        # The result of a held claim's release says whether it had been lost, so it must be exact.
-        once = grant is not None and grant.state != "lost"
-        release = partial(leases.drop, lease, once=once)
-        if self._ttl is None:
-            send = leases.undoing.once if once else leases.undoing.soon
-            release = partial(send, self._release_command(lease.id))
-        if grant is None or not once:
-            return release()
+        command = self._release_command(lease.id)
+        if grant is None or grant.state == "lost":
+            return leases.undoing.soon(command) if self._ttl is None else leases.drop(lease)
+        release = partial(self._release_held, grant, lease, command)
         grant.state = "draining"
         if not grant.calls:
             grant.state = "releasing"
             if not grant.writes:
-                return _end_grant(grant, release)
+                return leases.undoing.run(release())
         self._drained = self._group.own_loop.create_future()
         return leases.undoing.run(_drain(grant, lease, self._drained, release))
+
+    async def _release_held(
+        self, grant: Grant, lease: Lease, command: Command
+    ) -> results.Result | None:
+        """Release the claim. The answer ends its fence, or shows that it had been lost."""
+        leases, why_lost = self._claims.leases, UNCONFIRMED
+        try:
+            answer = await leases.undoing.until_answered(command)
+            if answer == results.NOT_HOLDER:
+                # While its lease lives, only an earlier attempt can have removed the claim.
+                with suppress(QuorateError):
+                    why_lost = "" if await self._repeat(partial(leases.keep, lease.id)) else ENDED
+            elif answer is not None:
+                why_lost = ENDED if results.is_failed(answer) or answer[2:] else ""
+            return answer
+        finally:
+            grant.end(why_lost)
+            if self._ttl is not None:
+                leases.drop(lease)
 
     # --- commands for locks and elections ---------------------------------------------------------
 
@@ -432,7 +448,10 @@ def _is_group_of_losses(error: object) -> bool:
 
 
 async def _drain(
-    grant: Grant, lease: Lease, drained: asyncio.Future[None], release: Callable[[], Release]
+    grant: Grant,
+    lease: Lease,
+    drained: asyncio.Future[None],
+    release: Callable[[], Awaitable[results.Result | None]],
 ) -> results.Result | None:
     """Release a claim once its writes have ended, or it is lost."""
     lease.when_lost(grant.lose)
@@ -447,22 +466,4 @@ async def _drain(
     finally:
         lease.no_longer(grant.lose)
         resolve(drained)
-    return await _end_grant(grant, release)
-
-
-def _end_grant(grant: Grant, release: Callable[[], Release]) -> Release:
-    """Start the release, whose result ends the fence or shows that the claim had been lost."""
-
-    def check(task: Release) -> None:
-        answer = None if task.cancelled() else task.result()
-        if answer is None:
-            grant.lose(UNCONFIRMED)
-        elif results.is_failed(answer) or answer[2:] or grant.why_lost:
-            grant.lose(ENDED)
-        else:
-            grant.state = "released"
-            grant.notify()
-
-    task = release()
-    task.add_done_callback(check)
-    return task
+    return await release()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from quorate.core.fence import Cluster, current_fence, refuse_if_lost
+from quorate.core.fence import GroupIdentity, current_fence, refuse_if_lost
 from quorate.core.group.namespaces import CALLER_MAINTAINED, INTERNAL_STORE, is_reserved
 from quorate.core.machine import ops
 from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
@@ -37,7 +37,7 @@ def is_repeatable(command: Sequence[Any]) -> bool:
     return (command[-1] if command[0] == ops.WITH_UPLOADS else command)[0] in REPEATABLE
 
 
-def refuse_weak_write(cluster: Cluster, store: str) -> None:
+def refuse_weak_write(cluster: GroupIdentity, store: str) -> None:
     """Raise `LockLost` if the caller knows that its lock is lost. No other host checks that."""
     if current_fence.get() is not None and not INTERNAL_STORE.fullmatch(store):
         refuse_if_lost(cluster)

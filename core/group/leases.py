@@ -324,10 +324,10 @@ class Leases(PublicApi):
         with OutcomeTracker(may_be_applied=True):  # the lease expires without renewals
             await self._group.once.again(attempt, **change)
 
-    def drop(self, lease: Lease, *, once: bool = False) -> asyncio.Task[results.Result | None]:
-        """Revoke a lease in the background, and return the task. See `BackgroundReleases.once`."""
+    def drop(self, lease: Lease) -> asyncio.Task[results.Result | None]:
+        """Revoke a lease in the background, and return the task."""
         self._give_up(lease)
-        return (self.undoing.once if once else self.undoing.soon)(commands.lease_revoke(lease.id))
+        return self.undoing.soon(commands.lease_revoke(lease.id))
 
     def _give_up(self, lease: Lease, why: str = REVOKED) -> None:
         """Stop renewing a lease and relying on it, before the group is asked to end it."""

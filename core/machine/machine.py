@@ -25,9 +25,9 @@ from quorate.core.machine.agents.bindings import AgentBindings
 from quorate.core.machine.agents.commit import AgentCommit
 from quorate.core.machine.agents.ownership import AgentDeaths, AgentLinks, AgentOwners
 from quorate.core.machine.checks import CHECKS, plain_puts
+from quorate.core.machine.claim_checks import ClaimChecks
 from quorate.core.machine.commands import decode_batch
 from quorate.core.machine.digest import NOTHING, RollingDigest
-from quorate.core.machine.fences import Fences
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.table import JobTable
@@ -138,7 +138,7 @@ class Machine(MachineReads):
         self._due_jobs = DueJobs(fx, table, lambda: self._time.record.ms)
         self._jobs = JobApplier(fx, table, self._due_jobs, self._kv)
         self.jobs = JobReads(store, table)
-        self._fences = Fences(fx, self._locks, self._elections, self._repeat)
+        self._fences = ClaimChecks(fx, self._locks, self._elections, self._repeat)
         self._handlers = self._handler_table()
         self._refusals = dict.fromkeys(self._handlers, self._fences.refuse)
         self._request_ids.handlers = self._kv.large.handlers = self._handlers

@@ -80,7 +80,7 @@ class WriteBatch:
         self.carried_bytes = 0
         """The size of the values in the current result, for the session's limit, or `CLOSED`."""
         self.held_fences: set[bytes] = set()
-        """A cache of `Fences.holds`. It is cleared when a claim or a lease ends."""
+        """A cache of `ClaimChecks.holds`. It is cleared when a claim or a lease ends."""
         self.begin(0, 0)
 
     def begin(self, index: int, term: int) -> None:

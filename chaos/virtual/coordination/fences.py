@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any, NamedTuple
 
-from quorate.chaos.virtual.coordination.subject import Callers
+from quorate.chaos.virtual.coordination.subject import RepeatedCallSubject
 from quorate.chaos.virtual.faults import KINDS
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.world import World
@@ -34,7 +34,7 @@ class Write(NamedTuple):
     token: int
 
 
-class FencesSubject(Callers):
+class FencesSubject(RepeatedCallSubject):
     """Checks that no write is applied after the next grant of its lock, or if it was refused.
 
     A write that begins after its block has ended is exempt, unless the lock had been revoked.

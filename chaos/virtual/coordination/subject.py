@@ -28,7 +28,7 @@ PARTIES = 3
 SLOTS = 2
 
 
-class Callers(Subject):
+class RepeatedCallSubject(Subject):
     """Each client repeats `_call`."""
 
     def __init__(self, world: World, options: Options) -> None:
@@ -70,7 +70,7 @@ class Callers(Subject):
         return {"answered": self._answered}
 
 
-class LimitsSubject(Callers):
+class LimitsSubject(RepeatedCallSubject):
     """Takes of various sizes, some of which are partly refunded.
 
     No virtual time passes while a client runs. A take therefore counts at the moment when it
@@ -103,7 +103,7 @@ class LimitsSubject(Callers):
         return [f"the limit of {AMOUNT} was exceeded: {total(most)} from {most[0].start:.3f} s on"]
 
 
-class BarriersSubject(Callers):
+class BarriersSubject(RepeatedCallSubject):
     """Uses a new barrier every second, with many rounds. Some callers time out early."""
 
     name = "barriers"
@@ -125,7 +125,7 @@ class BarriersSubject(Callers):
         return [f"barrier {name}: {text}" for name, text in found.items() if text]
 
 
-class SharingSubject(Callers):
+class SharingSubject(RepeatedCallSubject):
     """Readers, writers and semaphore holders share one lock. Only unexpired holders count."""
 
     name = "sharing"

@@ -9,7 +9,7 @@ import pytest
 
 import quorate
 from quorate import If, LockLost, Then
-from quorate.chaos.mutants.coordination import UncheckedFences
+from quorate.chaos.mutants.coordination import UncheckedClaims
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core import fence
 from quorate.core.group import claims
@@ -45,7 +45,7 @@ async def test_a_campaign_fences_the_writes_of_a_follower():
 
 
 def test_a_check_on_the_sender_is_not_enough(monkeypatch):
-    monkeypatch.setattr(machine, "Fences", UncheckedFences)
+    monkeypatch.setattr(machine, "ClaimChecks", UncheckedClaims)
     with pytest.raises(pytest.fail.Exception, match="DID NOT RAISE"):
         run_test(test_on_a_host, scenario=scenarios.the_cluster_refuses_every_write)
 
@@ -320,7 +320,7 @@ async def test_a_program_on_a_healthy_cluster_never_loses_a_lock(seed):
 def test_a_release_that_waits_for_no_write_is_found(monkeypatch):
     async def release_at_once(grant, lease, drained, release):
         grant.state = "releasing"
-        return await claims._end_grant(grant, release)
+        return await release()
 
     monkeypatch.setattr(claims, "_drain", release_at_once)
     with pytest.raises(AssertionError, match="LockLost"):

@@ -25,7 +25,7 @@ def encode_claim(kind: str, name: str, lease: int, owner: bytes) -> bytes:
     return _HEAD.pack(kind == "election", lease, len(key), len(owner)) + key + owner
 
 
-class Fences:
+class ClaimChecks:
     """Evaluates fences. `repeat` returns the first result of a repeated `ONCE`, or None."""
 
     def __init__(
