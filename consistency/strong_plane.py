@@ -313,7 +313,7 @@ class StrongPlane:
         value: bytes | None,
         stamp: int,
         version: int,
-        timeout_s: float,
+        timeout_s: float | None,
         request_id: str = "",
         tries: int = -1,
         *,
@@ -322,7 +322,7 @@ class StrongPlane:
         """Propose one command. Its result is `[revision, version, stamp]` or a failure."""
         command = commands.put_stamped(key, value, stamp, STORE_PREFIX + store, version=version)
         self.counts["writes"] += 1
-        size_bytes = len(key) + len(store) + (0 if value is None else len(value)) + 32
+        size_bytes = len(key) + len(value or b"") + 80
         if request_id:
             thing = thing_of(store, key, tries)
             applied = await self._group.once.propose(
@@ -330,7 +330,8 @@ class StrongPlane:
             )
         else:
             applied = await self._group.propose(command, size_bytes, timeout_s)
-        await self._catalog.check_write(store, applied)
+        if self._catalog.successors or applied[0] > self._group.machine.applied_index:
+            await self._catalog.check_write(store, applied)
         return applied
 
     def statistics(self) -> dict[str, object]:

@@ -144,7 +144,7 @@ class StoreContext(ReplicaHooks):
         self.watcher: Watcher | None = None
         self._replica: StoreReplica | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._stopped = False
+        self.is_stopped = False
 
     def attach(self, replica: StoreReplica) -> None:
         self._replica = replica
@@ -201,7 +201,7 @@ class StoreContext(ReplicaHooks):
         """Raise the error that prevents this host from serving requests, if there is one."""
         if self.group.broken is not None:
             raise self.group.broken
-        if self._stopped:
+        if self.is_stopped:
             raise Stopped("the host is stopped or stopping")
         if self.group.is_removed():  # no member would receive its updates
             raise ending_error(Failure.REMOVED_UNSENT)
@@ -240,11 +240,11 @@ class StoreContext(ReplicaHooks):
 
     def stop_accepting(self) -> None:
         """Reject new calls, but let waiting calls continue."""
-        self._stopped = True
+        self.is_stopped = True
 
     def end(self, error: QuorateError) -> None:
         """Reject new calls and wake all waiting calls."""
-        self._stopped = True
+        self.is_stopped = True
         self.durable.end(error)
         self.held.end()
         self.notification.stop()

@@ -55,14 +55,14 @@ class Receipt(NamedTuple):
     """Whether the update was on disk on all `replicas`. False after `durable=False`."""
     epoch: int
     """The version of the ring (the assignment of keys to owners) that the update used."""
-    past: Past
-    """The causal history that `token` encodes."""
     minting: TokenIssuer
 
     @property
     def token(self) -> bytes:
         """A session token that covers this update. Pass it to `host.session()` on any host."""
-        return self.minting.token(self.past)
+        actor, seq, stamp = self.version
+        vector = {actor: seq} if self.index is None and self.durable else {}
+        return self.minting.token(Past(vector, self.index or 0, stamp))
 
     @property
     def dot(self) -> tuple[int, int]:
@@ -89,7 +89,7 @@ class NothingDeleted(Receipt):
 
 StoreReceipt = Receipt
 """The public name of this class. `quorate.Receipt` is the receipt of `host.kv`."""
-new_receipt, new_version, new_past = maker(Receipt), maker(Version), maker(Past)
+new_receipt, new_version = maker(Receipt), maker(Version)
 
 
 class Entry(NamedTuple, Generic[V]):

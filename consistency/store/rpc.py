@@ -288,9 +288,8 @@ class StoreRpc:
     def receipt(self, answer: Any, wanted: UpdateRequest) -> Receipt:
         """Return the receipt of a write that is not strong, and add the write to its session."""
         actor, seq, stamp, replicas, durable, epoch, *is_change = answer
-        vector = {actor: seq} if durable else {}
         if wanted.session is not None:
-            wanted.session.saw(vector, 0, stamp)
+            wanted.session.saw({actor: seq} if durable else {}, 0, stamp)
         return (Receipt if all(is_change) else NothingDeleted)(
             wanted.level,
             "eventual" if wanted.level == "strong" else wanted.level,
@@ -300,7 +299,6 @@ class StoreRpc:
             tuple(replicas),
             durable,
             epoch,
-            Past(vector, 0, stamp),
             self._plane.keyring,
         )
 

@@ -157,16 +157,21 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         data = codec.encode_value(value)
         if self._usual and self._parts.agreed and (not options or OPTION_NAMES.issuperset(options)):
             level = options.get("consistency") or self._level
-            if started := self._direct.put(key, data, level, options.get("timeout")):
-                began = self._plane.clock.monotonic() if level == "strong" else 0.0
-                try:
+            timeout = options.get("timeout")
+            if level != "strong":
+                if started := self._direct.put(key, data, level, timeout):
                     return await started
-                except NoQuorum as error:
-                    add_advice(error)
-                    raise
-                except NotFound:  # a strong write found the store deleted
-                    until = began + self._plane.group.seconds(options.get("timeout"))
+            elif proposed := (direct := self._direct).put_strongly(key, data, timeout):
+                began = self._plane.clock.monotonic()
+                try:
+                    return direct.strong_receipt(key, await proposed)
+                except (NoQuorum, NotFound):  # not applied: the general path retries or reports it
+                    until = began + self._plane.group.seconds(timeout)
                     options["timeout"] = self._plane.left(until)
+        return await self._put(key, data, options)
+
+    async def _put(self, key: str, data: bytes, options: UpdateOptions) -> Receipt:
+        """The general path. In `put`, its closures would slow down the direct one."""
         with write_in_flight():
             return await self._write(
                 key,

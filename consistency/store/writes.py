@@ -26,12 +26,11 @@ from quorate.consistency.store.receipts import (
     NothingDeleted,
     Receipt,
     Version,
-    new_past,
     new_receipt,
     new_version,
 )
 from quorate.consistency.store.request_ids import FirstResult, RequestIds, made_before
-from quorate.consistency.store.rpc import NO_PAST, StoreRpc, unpacked
+from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
@@ -50,10 +49,9 @@ from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.fingerprints import reuse_error
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.group.read_modify_write import modified
-from quorate.core.machine.commands import put_stamped
+from quorate.core.group.submitter import Applied
 from quorate.core.machine.request_ids import is_repeat
 from quorate.core.machine.results import FAILED
-from quorate.core.machine.write_batch import STORE_PREFIX
 from quorate.core.overload_errors import OverloadTimeout
 
 # --------------------------------------------------------------------------------------------------
@@ -102,7 +100,6 @@ class DirectWrites:
     def __init__(self, core: Keyspace) -> None:
         self._core = core
         self._name = core.name
-        self._ns = STORE_PREFIX + core.name
         self._plane = plane = core.plane
         self._group = plane.group
         self._replica = plane.replica
@@ -111,21 +108,29 @@ class DirectWrites:
         self._holders: tuple[int, tuple[str, ...]] = 0, ()
         """A log index, and the hosts known to have it. The writes of one entry share them."""
 
+    def put_strongly(
+        self, key: str, value: bytes, timeout: float | None
+    ) -> Awaitable[Applied] | None:
+        """Start to write an encoded value. The caller must await the result at once."""
+        plane, group = self._plane, self._group
+        if plane.is_stopped or not (group.leader and group.quorum_reachable):
+            return None
+        if not self._core.whole and may_be_weak_elsewhere(self._core, key):
+            return None
+        state = self._replica.read(self._name, key)
+        if self._writer.clock_error or isinstance(state, CrdtState):
+            return None
+        stamp = self._replica.hlc.now(0 if state is None else state.stamp)
+        return plane.strong.propose(self._name, key, value, stamp, -1, timeout)
+
     def put(
         self, key: str, value: bytes, level: Any, timeout: float | None
     ) -> Awaitable[Receipt] | None:
-        """Start to write an encoded value. The caller must await the result at once."""
+        """Like `put_strongly`, for a weak level."""
         core = self._core
-        if not core.whole and (
-            may_be_weak_elsewhere(core, key) if level == "strong" else not core.is_home(key)
-        ):
+        if not core.whole and not core.is_home(key):
             return None
         self._plane.check()
-        if level == "strong":
-            state = self._replica.read(self._name, key)
-            if isinstance(state, CrdtState) or self._plane.context.cut_off():
-                return None
-            return self._put_strongly(key, value, 0 if state is None else state.stamp, timeout)
         if (
             level not in ("eventual", "session")
             or self._writer.before_first_update
@@ -159,32 +164,21 @@ class DirectWrites:
         """Wait until the update is on this host's disk, and return its receipt."""
         plane, actor = self._plane, self._writer.actor
         await plane.durable.wait(seq, self._monotonic() + seconds)
-        version, past = new_version((actor, seq, stamp)), new_past(({actor: seq}, 0, stamp))
+        version = new_version((actor, seq, stamp))
         return new_receipt(
-            (level, level, version, None, None, plane.me, True, plane.epoch, past, plane.keyring)
+            (level, level, version, None, None, plane.me, True, plane.epoch, plane.keyring)
         )
 
-    async def _put_strongly(
-        self, key: str, value: bytes, floor: int, timeout: float | None
-    ) -> Receipt:
-        plane = self._plane
-        if self._writer.clock_error is not None:
-            raise self._writer.clock_error
-        command = put_stamped(key, value, self._replica.hlc.now(floor), self._ns)
-        plane.strong.counts["writes"] += 1
-        applied = await self._group.propose(command, len(key) + len(value) + 80, timeout)
-        index, term, answer = applied
-        if index > self._group.machine.applied_index or self._name in plane.catalog.successors:
-            await plane.catalog.check_write(self._name, applied)
+    def strong_receipt(self, key: str, applied: Applied) -> Receipt:
+        """Return the receipt of a strong put, or raise its refusal."""
+        plane, (index, term, answer) = self._plane, applied
         if answer[0] == FAILED:
             raise_refusal(self._name, key, answer)
         if self._holders[0] != index:
             self._holders = index, plane.context.strong_holders(index)
-        _, count, stamp = answer
-        version, past = new_version((GROUP, count, stamp)), new_past((NO_PAST.vector, index, stamp))
-        holders, keyring = self._holders[1], plane.keyring
+        version, holders = new_version((GROUP, answer[1], answer[2])), self._holders[1]
         return new_receipt(
-            ("strong", "strong", version, term, index, holders, True, plane.epoch, past, keyring)
+            ("strong", "strong", version, term, index, holders, True, plane.epoch, plane.keyring)
         )
 
 
@@ -331,7 +325,6 @@ class Writes:
         return await self.local(key, self._putting(key, value), ["put", value], wanted)
 
     def _strong_receipt(self, wanted: UpdateRequest, write: StrongWrite) -> Receipt:
-        past = Past({}, write.index, write.stamp)
         if wanted.session is not None:
             wanted.session.saw({}, write.index, write.stamp)
         return (Receipt if write.is_change else NothingDeleted)(
@@ -343,7 +336,6 @@ class Writes:
             self._plane.context.strong_holders(write.index),
             True,
             self._plane.epoch,
-            past,
             self._plane.keyring,
         )
 

@@ -65,13 +65,18 @@ def plain_puts(commands: list[list[Any]], op: int) -> bool:
     """
     check, plain = (_put, 0) if op == ops.PUT else (_put_stamped, -1)
     try:
-        for sequence, command in enumerate(commands, commands[0][0]):
-            if command[1] != op or command[0] != sequence or command[-1] != plain:
-                return False
-            check(command)
+        sequences, kinds, spaces, keys, values, *stamps, conditions = zip(*commands, strict=True)
+        is_mixed = any(len({*map(type, field)}) > 1 for field in (values, conditions, *stamps))
+        if is_mixed or {*kinds} != {op} or {*conditions} != {plain}:
+            return False
+        # Each limit is a range, so the extremes of each field stand for all commands.
+        value, longest = max(values, key=len), max(map(str.encode, keys), key=len).decode()
+        for ns in {*spaces}:
+            check([0, op, ns, min(keys), value, *map(min, stamps), conditions[0]])
+        check([0, op, "", longest, value, *map(max, stamps), conditions[0]])
     except (ValueError, TypeError):
         return False
-    return True
+    return sequences == tuple(range(sequences[0], sequences[0] + len(commands)))
 
 
 def _put_stamped(command: Sequence[Any]) -> None:

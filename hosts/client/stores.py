@@ -50,6 +50,13 @@ class IssuedToken(NamedTuple):
         return self.made
 
 
+def receipt_of(answer: list[Any]) -> Receipt:
+    """Read a receipt's fields, an unused one, a mark if a delete found no value, and a token."""
+    count = len(Receipt._fields) - 1
+    _, *mark, token = answer[count:]
+    return (NothingDeleted if mark else Receipt)._make((*answer[:count], IssuedToken(token)))
+
+
 class RemoteSession(Session):
     """A client's store session, whose calls run one at a time. See `Session`."""
 
@@ -157,10 +164,7 @@ class RemoteStore(Store):
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:
             return self._transport.order("store.change", *call, timeout=left_s, **again)
 
-        *fields, token = await self._call(carry, options, method, args)
-        # A further field marks a delete that found no value.
-        kind = NothingDeleted if fields[len(Receipt._fields) - 1 :] else Receipt
-        return kind._make((*fields[: len(Receipt._fields) - 1], IssuedToken(token)))
+        return receipt_of(await self._call(carry, options, method, args))
 
     async def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Any:
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:

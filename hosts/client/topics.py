@@ -18,7 +18,7 @@ from quorate.core.retry import Retry
 from quorate.hosts.api.table import WIRE_PREFIX
 from quorate.hosts.client.connection import NEW_GROUP, ClusterLink
 from quorate.hosts.client.consumer_groups import RemoteGroups
-from quorate.hosts.client.stores import IssuedToken, in_session
+from quorate.hosts.client.stores import in_session, receipt_of
 from quorate.hosts.client.subscriptions import RemoteStream
 from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.topics import dead_letters, rows
@@ -64,8 +64,7 @@ class RemoteTopic(Topic[Any]):
                 self._transport.order("topic.publish", *call, timeout=left_s, **again)
             )
 
-        *fields, token = await in_session(session, send, self._transport.seconds(timeout_s))
-        return Receipt._make((*fields, IssuedToken(token)))
+        return receipt_of(await in_session(session, send, self._transport.seconds(timeout_s)))
 
     def watch(
         self,

@@ -18,7 +18,6 @@ from quorate.consistency.store.receipts import Receipt, Version, new_receipt, ne
 from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
-from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core import codec, tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
@@ -241,14 +240,7 @@ class Publisher:
                 f"{core.what(row.topic)}: message {row.id!r} was published before at a weaker "
                 "level and had not reached a majority by the deadline; retry with the same ID"
             )
-        index = plane.strong.applied_index
-        if request.session is not None:
-            request.session.saw({}, index, 0)
-        held, past = plane.context.strong_holders(index), Past({}, index, 0)
-        return Receipt(
-            *("strong", "strong", first.version, group.term, index, held),
-            *(True, plane.epoch, past, plane.keyring),
-        )
+        return self._strong_receipt(request, first.version, group.term, plane.strong.applied_index)
 
     def _open_turn(self) -> Turn | None:
         """Return the caller's turn if it is in this cluster and can still take messages."""
@@ -299,10 +291,15 @@ class Publisher:
             _thing_of(row), *sent, left_s, request_id, intent=request.intent
         )
         results.raise_for(answer, core.what(row.topic))
+        return self._strong_receipt(request, Version(GROUP, answer[0] * rows.SLOTS, 0), term, index)
+
+    def _strong_receipt(
+        self, request: UpdateRequest, version: Version, term: int, index: int
+    ) -> Receipt:
+        plane = self._store.core.plane
         if request.session is not None:
             request.session.saw({}, index, 0)
-        version = Version(GROUP, answer[0] * rows.SLOTS, 0)
-        held, past = plane.context.strong_holders(index), Past({}, index, 0)
+        held = plane.context.strong_holders(index)
         return Receipt(
-            "strong", "strong", version, term, index, held, True, plane.epoch, past, plane.keyring
+            "strong", "strong", version, term, index, held, True, plane.epoch, plane.keyring
         )

@@ -11,6 +11,7 @@ from inspect import signature
 from typing import Any, Final, Literal
 
 from quorate.consistency.store.options import check_names
+from quorate.consistency.store.receipts import Receipt
 from quorate.consistency.store.store import Store
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.version import PREVIOUS_RELEASE
@@ -52,11 +53,16 @@ async def change(
 ) -> Any:
     call.host.runtime.group.once.tracker.track(id_, is_remote=True)
     receipt, token = await _do(call, where, method, args, [*given, ("request_id", id_)])
+    return fields_of(call, receipt), token
+
+
+def fields_of(call: Call, receipt: Receipt) -> tuple[object, ...]:
+    """Return a receipt as `client.stores.receipt_of` reads it."""
     covering = b""
     with suppress(Unavailable):  # No session was ever used in this cluster.
         covering = receipt.token
     mark = () if receipt or call.client.release == PREVIOUS_RELEASE else (False,)
-    return (*receipt[:-1], *mark, covering), token
+    return (*receipt[:-1], None, *mark, covering)
 
 
 async def _exists(call: Call, store: str) -> bool:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from typing import Any, Literal
 
 from quorate.consistency.store.options import check_names
 from quorate.core import codec, tracing
-from quorate.core.errors import Compacted, Unavailable
+from quorate.core.errors import Compacted
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.admin.rpc.group import CURSOR_S
+from quorate.hosts.admin.rpc.stores import fields_of
 from quorate.hosts.settings.roles import demand
 from quorate.hosts.topics.remote_groups import ConsumerGroupId, State
 from quorate.hosts.topics.topic import Topic, check_options
@@ -38,10 +38,7 @@ async def publish(
     options: Any = {**how, **call.change(id_), "session": past}
     with tracing.resumed(carried, ""):
         receipt = await _topic(call, where).publish(subject, codec.decode_marked(data), **options)
-    covering = b""
-    with suppress(Unavailable):  # No session was ever used in this cluster.
-        covering = receipt.token
-    return (*receipt[:-1], covering), b"" if past is None else past.token
+    return fields_of(call, receipt), b"" if past is None else past.token
 
 
 async def watch(call: Call, where: Where, pattern: str, after: int | str) -> None:

@@ -51,7 +51,9 @@ async def test_both_paths_give_the_same_receipts(hosts: int) -> None:
             actor, seq, stamp = direct.version
             assert (actor, seq - 1) == general.dot and stamp > general.version.stamp
             vector = {actor: seq} if actor else {}
-            assert direct.past == (vector, direct.index or 0, stamp) and direct.replicas
+            await direct.minting.ready()
+            assert direct.minting.read(direct.token) == (vector, direct.index or 0, stamp)
+            assert direct.replicas
             moving = {"version": 0, "index": 0, "past": 0, "replicas": 0}
             assert direct._replace(**moving) == general._replace(**moving)
         with pytest.raises(WrongType):

@@ -28,7 +28,7 @@ ODD = (
     *(commands.put("a", b"", lease) for lease in (False, -1, None, 0.0, 7, 7, 7, 7)),
     *(commands.put("a", "text"), (*commands.put("a", b""), 0), commands.put("a", b"")[:1]),
     *(commands.put_stamped("a", b"", 1, "", version=one) for one in (0, 3, -2, -1.0, None)),
-    *(commands.put_stamped("a", b"", stamp, "") for stamp in (-1, True, 1 << 62)),
+    *(commands.put_stamped("a", b"", stamp, "") for stamp in (-1, True, 1.0, 1 << 62)),
     *(commands.put_stamped("a", b"", 1, ns) for ns in (AGENT_MESSAGES, "\0", "n" * 49, 0)),
     *(commands.lease_grant(1000, 7), commands.lease_revoke(7), commands.delete("a")),
 )
@@ -48,7 +48,7 @@ def short(monkeypatch):
 
 def stamped(rng, key, value, ns):
     stamp = rng.choice((0, 1 << 32, 1 << 56)) + rng.randrange(20)
-    return commands.put_stamped(key, rng.choice((value, value, None)), stamp, ns)
+    return commands.put_stamped(key, None if rng.random() < 0.03 else value, stamp, ns)
 
 
 def some_batch(rng, harness, old):
@@ -64,6 +64,8 @@ def some_batch(rng, harness, old):
     ]
     if rng.random() < 0.3:
         some = [stamped(rng, key, value, ns) for _, ns, key, value, _ in some]
+    elif rng.random() < 0.05:
+        some = [(*put[:-1], [1000, 0]) for put in some]
     if rng.random() < 0.2:
         some[rng.randrange(len(some))] = rng.choice((*ODD, random_command(rng)))
     session = rng.choice((1, 300, limits.IDS_MAX))
