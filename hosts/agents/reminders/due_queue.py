@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.crashes import Guard
@@ -42,6 +42,9 @@ class Delivery:
     """Its last attempt was refused because the disks were full."""
     has_no_code: bool = False
     """No host had the code for it, so its next attempt does not wait for one."""
+    method: str = ""
+    options: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    """The method and the stored options, if the work is an agent's tell."""
     follows: str = ""
     """The key of the stored tell that must be handled before it, if that was still pending."""
     running: bool = False

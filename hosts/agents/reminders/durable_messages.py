@@ -97,8 +97,12 @@ class _Line:
     queued: deque[Delivery] = field(default_factory=deque[Delivery])
     window: int = WINDOW_TELLS_MAX
     """How many may be scheduled. It falls to 1 after a failure, and grows with each success."""
+    over: str = ""
+    """The key up to which the messages are handled or dead letters, so their rows are skipped."""
+    has_more: bool = True
+    """Whether the group may have pending messages that are not in `queued`."""
     has_gap: bool = False
-    """Whether a message has appeared before the last of `queued`, which must then run empty."""
+    """Whether one of those precedes the last of `queued`, which must then run empty."""
 
 
 class DurableMessages(Deliveries):
@@ -120,8 +124,6 @@ class DurableMessages(Deliveries):
         self._start = start
         self._handled: list[str] = []
         """Rows to be deleted."""
-        self._over: dict[str, str] = {}
-        """Line -> the key up to which it is handled or dead-lettered, so those rows are skipped."""
         self._lines: dict[str, _Line] = {}
         self._handling: dict[str, Turn] = {}
         """The key of a message whose method has returned -> its turn, until the commit ends."""
@@ -142,76 +144,81 @@ class DurableMessages(Deliveries):
                     self._spawn(self._tidy_messages(name), "start an agent for its messages")
             self._follow_bindings(changes, AGENT_MESSAGES)
         for prefix, keys in groupby(message_keys, line_of):
-            key = min(keys)
+            name, arrived = target_of(prefix), sorted(keys)
+            record = self._group.machine.agent(name)
+            if record is None or not placed_here(record):
+                self._lines.pop(prefix, None)
+                continue
+            line = self._line(prefix)
             # A dead letter was retried, or a later tell was released early.
-            if key <= self._over.get(prefix, ""):
-                del self._over[prefix]
-            if (line := self._lines.get(prefix)) and line.queued:
-                line.has_gap |= key < str(line.queued[-1].key)
-            record = self._group.machine.agent(target_of(key))
-            if record is not None and placed_here(record):
-                self._fill(record.name, prefix)
-                self._check_soon()
+            if arrived[0] <= line.over:
+                line.over = ""
+            if line.queued and arrived[0] <= str(line.queued[-1].key):
+                line.has_gap = line.has_more = True
+            if line.has_more or len(line.queued) + len(arrived) > line.window:
+                line.has_more = True
+                self._fill(name, prefix)
+            else:
+                for key in arrived:
+                    self._append(name, line, key)
+            self._check_soon()
 
     def on_snapshot_installed(self) -> None:
         self.schedule.clear()
-        self._over.clear()
+        self._lines.clear()
         if self._group.machine.kv_range(ns=AGENT_MESSAGES, limit=1):
             self._scan("")
 
     # --- lines ------------------------------------------------------------------------------------
 
-    def _next(self, line: str) -> str | None:
-        """Return the key of the first pending message in a line."""
-        over = self._over.pop(line, "")
-        found: str | None = None
-        start = over + "\0" if over else ""
-        for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, start=start, step=2):
+    def _line(self, prefix: str) -> _Line:
+        """Return a line, which starts afresh if its messages were dropped from the schedule."""
+        line = self._lines.get(prefix)
+        if line is None or (line.queued and not self.schedule.has(line.queued[-1])):
+            line = self._lines[prefix] = _Line()
+        return line
+
+    def _pending(self, prefix: str, after: str, step: int) -> Iterator[str]:
+        """Yield the keys of a line's pending messages that follow a key."""
+        line, start = self._lines.get(prefix), after and f"{after}\0"
+        for row in self._group.machine.kv_rows(prefix, AGENT_MESSAGES, start=start, step=step):
             if waits(row.value):
-                found = row.key
-                break
-            over = row.key
-        if over:
-            self._over[line] = over
-            if len(self._over) > LINES_KNOWN_MAX:
-                del self._over[next(iter(self._over))]
-        return found
+                yield row.key
+            elif line is not None and not line.queued:
+                line.over = row.key
+
+    def _append(self, name: str, line: _Line, key: str) -> None:
+        if (message := self._read_message(key)) is None:
+            return
+        self.schedule.add(name, key, AT_ONCE_MS)
+        delivery = self.schedule.get(name, key)
+        delivery.follows = str(line.queued[-1].key) if line.queued else ""
+        if message.sender:
+            delivery.method, delivery.options = message.method, message.options or {}
+        else:  # the handlers of topics get one message at a time
+            line.window = 1
+        line.queued.append(delivery)
+        line.sender = message.sender
 
     def _fill(self, name: str, prefix: str) -> Sequence[Delivery]:
         """Schedule a line's next messages, and return all that are scheduled, in order."""
-        line = self._lines.pop(prefix, None) or _Line()
-        queued, schedule = line.queued, self.schedule
-        while queued and not schedule.has(queued[0]):
-            queued.popleft()
-        while queued and not schedule.has(queued[-1]):
-            queued.pop()
-        if not queued:
-            if (key := self._next(prefix)) is None:
-                return ()
-            schedule.add(name, key, AT_ONCE_MS)
-            queued.append(schedule.get(name, key))
-            line.has_gap = False
-            if not line.sender and (message := self._read_message(key)):
-                line.sender = message.sender
-        self._lines[prefix] = line
-        room = line.window - len(queued)
-        # Topics have no sender. Their handlers get one message at a time.
-        if room > 0 and line.sender and not line.has_gap:
-            start = f"{queued[-1].key}\0"
-            for row in self._group.machine.kv_range(
-                prefix=prefix, start=start, ns=AGENT_MESSAGES, limit=room
-            ):
-                if waits(row.value):
-                    schedule.add(name, row.key, AT_ONCE_MS)
-                    follower = schedule.get(name, row.key)
-                    follower.follows = str(queued[-1].key)
-                    queued.append(follower)
+        line = self._line(prefix)
+        queued = line.queued
+        line.has_gap &= bool(queued)
+        if line.has_more and not line.has_gap and 2 * len(queued) <= line.window:
+            after = str(queued[-1].key) if queued else line.over
+            for key in self._pending(prefix, after, min(line.window + 1, PAGE_ROWS)):
+                if len(queued) >= line.window:
+                    break
+                self._append(name, line, key)
+            else:
+                line.has_more = False
         return queued
 
     def _cut(self, key: str) -> None:
         """Withdraw the messages behind this one. Their turns then do nothing."""
         if (line := self._lines.get(line_of(key))) is not None:
-            line.window = 1
+            line.window, line.has_more = 1, True
             while line.queued and str(line.queued[-1].key) > key:
                 follower = line.queued.pop()
                 self.schedule.remove(follower.name, follower.key)
@@ -220,6 +227,7 @@ class DurableMessages(Deliveries):
         # After a takeover, all that may have shared a commit on the last host become suspects.
         super()._load(name)
         for key in list(self.schedule.keys(name)):
+            self._lines.pop(line_of(str(key)), None)
             self._fill(name, line_of(str(key)))
 
     def _standing(self, record: AgentRecord) -> Mapping[Key, int]:
@@ -229,8 +237,7 @@ class DurableMessages(Deliveries):
             prefix=mine, start=start, ns=AGENT_MESSAGES, limit=1
         ):
             line = line_of(page[0].key)
-            key = self._next(line)
-            if key is not None:
+            if key := next(self._pending(line, "", PAGE_ROWS), None):
                 found[key] = AT_ONCE_MS
             start = line[:-1] + NEXT_AGENT
         return found
@@ -244,12 +251,12 @@ class DurableMessages(Deliveries):
     def _due(self, name: str, key: Key) -> int | None:
         return None if self._read_message(key) is None else AT_ONCE_MS
 
-    def _is_handled(self, key: Key) -> bool:
-        """Return whether a message is no longer pending, at least in the commit that is."""
+    def _is_held(self, key: Key) -> bool:
+        """Return whether the pending commit removes a message."""
         turn = self._handling.get(str(key))
-        if turn is not None and turn.phase is HELD and turn.buffer and turn.buffer.has_writes:
-            return True
-        return self._read_message(key) is None
+        return (
+            turn is not None and turn.phase is HELD and bool(turn.buffer and turn.buffer.has_writes)
+        )
 
     # --- order with other messages ----------------------------------------------------------------
 
@@ -266,7 +273,7 @@ class DurableMessages(Deliveries):
             return _waiting_turn(self._catch_up)
         queued = self._fill(name, line_of(last_key)) if last_key else ()
         self._check_soon()
-        delivery = next((one for one in queued if not self._is_handled(one.key)), None)
+        delivery = next((one for one in queued if not self._is_held(one.key)), None)
         if delivery is None:  # more of the line is scheduled when the pending commit has ended
             is_cut_short = activation.sharing.pending and queued and str(queued[-1].key) < last_key
             return _waiting_turn(lambda _: asyncio.sleep(0)) if is_cut_short else None
@@ -324,25 +331,27 @@ class DurableMessages(Deliveries):
     # --- handling ---------------------------------------------------------------------------------
 
     def _enqueue(self, delivery: Delivery, activation: Activation, message: Message) -> int:
-        stored = self._read_message(delivery.key)
-        if stored is not None and stored.sender:
-            options, method = stored.options or {}, activation.cls.methods.get(stored.method)
-            if "priority" in options:
-                message.options = {"priority": options["priority"]}
-            is_plain = method and not (method.durable or method.shared or "request_id" in options)
-            message.is_stored = bool(is_plain and not (delivery.guard or delivery.why_dead))
+        options, method = delivery.options, activation.cls.methods.get(delivery.method)
+        if "priority" in options:
+            message.options = {"priority": options["priority"]}
+        is_plain = method and not (method.durable or method.shared or "request_id" in options)
+        message.is_stored = bool(is_plain and not (delivery.guard or delivery.why_dead))
         limit = super()._enqueue(delivery, activation, message)
-        is_bounded = activation.cls.limits_mailbox or not (stored and stored.sender)
+        is_bounded = activation.cls.limits_mailbox or not delivery.method
         return limit if is_bounded else WINDOW_TELLS_MAX
 
     def _may_start(self, delivery: Delivery) -> bool:
         if not self.schedule.has(delivery):
             return False
-        if delivery.follows and not self._is_handled(delivery.follows):
+        if (
+            delivery.follows
+            and not self._is_held(delivery.follows)
+            and self._read_message(delivery.follows)
+        ):
             self._cut(delivery.follows)
             return False
         delivery.follows = ""
-        return not self._is_handled(delivery.key)
+        return not self._is_held(delivery.key)
 
     async def _run(self, delivery: Delivery, agent: AgentHooks) -> None:
         turn = current_turn.get()
@@ -375,8 +384,8 @@ class DurableMessages(Deliveries):
         self._handling[key] = turn
         if activation.host.now() - turn.started_at > SLOW_S:
             self._cut(key)
-        elif (line := self._lines.get(line_of(key))) and line.window < WINDOW_TELLS_MAX:
-            line.window += 1
+        elif (line := self._lines.get(line_of(key))) and line.sender:
+            line.window = min(line.window + 1, WINDOW_TELLS_MAX)
 
     def _is_recent(self, message: DurableMessage) -> bool:
         return self.now_ms() - message.at_ms < NOBODY_S * 1000
@@ -392,9 +401,9 @@ class DurableMessages(Deliveries):
             self._handled.append(key)
             if len(self._handled) >= HANDLED_ROWS:
                 self._forget_handled()
-            line = self._lines.get(line_of(key))
-            if line is None or not line.queued or line.queued[-1].key not in self._handling:
-                self._fill(delivery.name, line_of(key))
+            if (line := self._lines.get(line_of(key))) and delivery in line.queued:
+                line.queued.remove(delivery)
+            self._fill(delivery.name, line_of(key))
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         message = self._read_message(delivery.key)
@@ -410,7 +419,7 @@ class DurableMessages(Deliveries):
         """Delete handled messages periodically, and start the leader's cleanup."""
         if self._handled:
             self._forget_handled()
-        if len(self._lines) > 2 * len(self.schedule):  # some agents have left this host
+        if len(self._lines) > 2 * len(self.schedule) + LINES_KNOWN_MAX:
             lines, has = self._lines.items(), self.schedule.has
             self._lines = {prefix: line for prefix, line in lines if any(map(has, line.queued))}
         if self._group.leads and not self._tidying:
