@@ -19,6 +19,7 @@ from quorate.core.machine.results import MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES
 from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS, WriteBatch
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 _WIDE: Final = b"\x82\x1b"
 """How a record starts if its stamp takes eight bytes, as every stamp of a clock does."""
@@ -148,8 +149,11 @@ class TimestampedRecords:
         self, revision: int, ns: str, key: str, value: bytes | None, stamp: int
     ) -> tuple[int, int]:
         """Write unconditionally, and return (version, stamp)."""
-        stored = f"{ns}\0{key}".encode()
         fx, tombstones = self._fx, self._tombstones
+        if value is None and ns == AGENT_MESSAGES and tombstones.version() >= SAFE_DEFAULTS_VERSION:
+            self._kv.discard(ns, key)  # nothing needs the stamp of a handled message
+            return 0, 0
+        stored = f"{ns}\0{key}".encode()
         if ns != STEPS:  # these stay in the history, so their events need no filtering
             fx.stamped.add(revision)
         row = fx.get(KV, stored)

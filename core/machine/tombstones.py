@@ -36,16 +36,16 @@ class Tombstones:
     tombstones of earlier command versions continues, or None once it has ended.
     """
 
-    __slots__ = ("_fx", "_kv", "_version")
+    __slots__ = ("_fx", "_kv", "version")
 
     def __init__(self, fx: WriteBatch, kv: KvSpace, version: Callable[[], int]) -> None:
         self._fx = fx
         self._kv = kv
-        self._version = version
+        self.version = version
 
     def applies_to(self, ns: str) -> bool:
         """Return whether the namespace's tombstones belong in this table."""
-        return ns.startswith(STORE_PREFIX) and self._version() >= TOMBSTONES_VERSION
+        return ns.startswith(STORE_PREFIX) and self.version() >= TOMBSTONES_VERSION
 
     def revive(self, ns: str, stored: bytes, revision: int) -> bytes | None:
         """Return the row that a new key continues: its tombstone, one at the floor, or None.

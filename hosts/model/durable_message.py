@@ -29,8 +29,6 @@ TURN_RETRY: Final = Retry(8, delay=0.5, delay_max=60, on=Unavailable)
 """The policy of a turn's tell that names no `delivery`. A bug must not hold up later tells."""
 NOBODY_S: Final = 30.0
 """A message for a name that no agent has becomes a dead letter after this time."""
-HANDLED_BYTES_MAX: Final = 11
-"""A row of this size has only a stamp."""
 WHY_CHARS_MAX: Final = 2000
 HOOKS: Final = {"on_reminder": "reminder", "on_down": "down"}
 """The hooks whose calls can become dead letters, and the `kind` of those."""
@@ -89,7 +87,7 @@ def hook_of(key: str, message: DurableMessage) -> str:
 
 def read_message(data: bytes) -> DurableMessage | None:
     """Decode a stored message. Returns None once it has been handled."""
-    row: Any = None if len(data) <= HANDLED_BYTES_MAX else read_stamped(data)[1]
+    row: Any = read_stamped(data)[1]
     return None if row is None else DurableMessage(*codec.loads(row)[: len(DurableMessage._fields)])
 
 

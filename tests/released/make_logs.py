@@ -20,6 +20,7 @@ from quorate.core.machine.jobs import job_commands as jobs
 from quorate.core.machine.jobs.job_commands import Options, Take
 from quorate.core.machine.large_values import hash_reference
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX, REQUESTS_CROWDED_RATIO
+from quorate.core.machine.write_batch import AGENT_MESSAGES
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
 from tests.released import apply_log
 from tests.released.support import LOGS
@@ -117,6 +118,11 @@ def revoked_locks(version):
     yield commands.lock_release("lock", 8, b"owner")
 
 
+def handled_messages(version):
+    yield commands.put_stamped("agent*1*1", ONE, 0, AGENT_MESSAGES)
+    yield commands.put_stamped("agent*1*1", None, 0, AGENT_MESSAGES)
+
+
 SCENARIOS = {
     comparisons: (3, 4, 7, 9, 10, 11),
     named_zones: (11,),
@@ -127,6 +133,7 @@ SCENARIOS = {
     idle_workers: (7, 9, 10, 11),
     crowded_requests: (7, 9),
     revoked_locks: (11,),
+    handled_messages: (11,),
 }
 """The command versions for which each scenario is stored."""
 

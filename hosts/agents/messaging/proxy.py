@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Generator
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from quorate.consistency.store.levels import PlainLevel
@@ -203,7 +204,7 @@ class AgentProxy(_Names):
         """The name of the agent."""
         return self._name
 
-    @property
+    @cached_property
     def tell(self) -> Tells:
         """The agent's methods as one-way messages: `proxy.tell.add(1)` does not wait."""
         return Tells(self._calls, self._name, self._options, self._cls)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -67,6 +67,7 @@ class Deliveries:
         self._context = context
         self._group = context.group
         self._this_host = this_host
+        self._binding: Callable[[str], AgentRecord | None] = lambda name: self._group.machine.agent(name)
         self.schedule = DueQueue()
         self._changed: dict[str, bool] = {}
         """Agents to be looked up again, in order, and whether each was just taken over."""
@@ -240,7 +241,7 @@ class Deliveries:
 
     def _begin(self, delivery: Delivery, *, is_next: bool = False) -> None:
         """Start an attempt. `is_next` is whether a later message of its sender has arrived."""
-        record = self._group.machine.agent(delivery.name)
+        record = self._binding(delivery.name)
         if record is None or not self._this_host.placed_here(record):
             self.schedule.drop(delivery.name)
             return
@@ -348,6 +349,7 @@ class Deliveries:
         self._refresh(delivery)
         delivery.needs_space = isinstance(error, StorageFull)
         turn, error_log = attempt.turn, self._context.error_log
+        attempt.turn = None  # the turn's message refers to the attempt
         if error is None:
             error_log.succeeded(self._subject(delivery))
             self._counts["done"] += turn is not None

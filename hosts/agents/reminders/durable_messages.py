@@ -27,6 +27,7 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield
 from quorate.core.tracing import CARRIED
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, activation_of
 from quorate.hosts.agents.activation.turn_runner import check_request
 from quorate.hosts.agents.messaging.dead_letters import (
@@ -65,7 +66,7 @@ from quorate.hosts.user_code.value_validation import loaded
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord, KvRecord
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.agents.directory.directory import Change
+    from quorate.hosts.agents.directory.directory import Change, Directory
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.context import AgentContext
     from quorate.hosts.model.hooks import AgentHooks
@@ -118,12 +119,14 @@ class DurableMessages(Deliveries):
         self,
         context: AgentContext,
         this_host: DeliveryHost,
+        directory: Directory,
         start: Callable[[str, bytes], Awaitable[object]],
     ) -> None:
         super().__init__(context, this_host)
+        self._binding = directory.lookup
         self._start = start
         self._handled: list[str] = []
-        """Rows to be deleted."""
+        """Rows to be deleted. From command version 12, the commit of their turn does that."""
         self._lines: dict[str, _Line] = {}
         self._handling: dict[str, Turn] = {}
         """The key of a message whose method has returned -> its turn, until the commit ends."""
@@ -145,7 +148,7 @@ class DurableMessages(Deliveries):
             self._follow_bindings(changes, AGENT_MESSAGES)
         for prefix, keys in groupby(message_keys, line_of):
             name, arrived = target_of(prefix), sorted(keys)
-            record = self._group.machine.agent(name)
+            record = self._binding(name)
             if record is None or not placed_here(record):
                 self._lines.pop(prefix, None)
                 continue
@@ -398,7 +401,8 @@ class DurableMessages(Deliveries):
         if self.schedule.has(delivery):
             self._cut(key)
         elif had:
-            self._handled.append(key)
+            if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:
+                self._handled.append(key)
             if len(self._handled) >= HANDLED_ROWS:
                 self._forget_handled()
             if (line := self._lines.get(line_of(key))) and delivery in line.queued:
