@@ -204,7 +204,10 @@ class AgentComponents:
         self.timers = Timers(context)
         self.reminders = Reminders(context, this_host)
         self.durable_messages = DurableMessages(
-            context, this_host, self.directory, lambda name, start: start_stored(self.agents, name, start)
+            context,
+            this_host,
+            self.directory,
+            lambda name, start: start_stored(self.agents, name, start),
         )
         self.local_runs = LocalRuns(context, this_host, self.bindings, self.calls.method_of)
         self.schedules = Schedules(context)

@@ -18,6 +18,7 @@ from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
 from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
 from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
+from quorate.hosts.agents.state.commit import SHARED_WRITES_MAX
 from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import FOLLOWS, Message
@@ -26,6 +27,8 @@ from quorate.hosts.user_code.failures import as_agent_error
 
 COMMIT_DELAY_MAX_S: Final = 0.005
 """A commit collects turns for half as long as the previous one took, up to this limit."""
+STORED_DELAY_S: Final = 0.02
+"""How long a commit collects stored tells that arrive in quick succession. Nobody waits for it."""
 
 
 class CommitOwner(BusyAgent, OutboxOwner, Protocol):
@@ -33,6 +36,7 @@ class CommitOwner(BusyAgent, OutboxOwner, Protocol):
 
     state: Any
     outbox: Outbox
+    last_active: float
 
     async def commit(self, turn: Turn, latest: float) -> None: ...
     def reply(self, message: Message, ok: bool, value: object) -> None: ...
@@ -69,6 +73,12 @@ class CommitSharing:
         is_repeat = self.pending and options.get("request_id", "") in self.pending.request_ids
         is_special = STREAM in options or RESENT in options or FOLLOWS in options
         return not (is_repeat or is_special or self._owner.degraded)
+
+    def expects_more(self, turn: Turn) -> bool:
+        """Return whether a turn handles a stored tell that another is likely to follow soon."""
+        if not turn.message.is_stored or self._owner.cls.cls.share_commits:
+            return False
+        return turn.started_at < self._owner.last_active + STORED_DELAY_S
 
     def hurry(self) -> None:
         """Start the pending commit now, because something waits for it."""
@@ -132,7 +142,10 @@ class CommitSharing:
         # would split into two halves, each of which waits for the other's commit.
         is_busy = owner.host.now() < self.last_ended_at + self._delay_s
         callers = self._callers if is_busy else 0
-        self.pending = SharedCommit(owner, turn, self._delay_s, callers, self._on_committed)
+        delay_s = self._delay_s
+        if self.expects_more(turn):
+            delay_s, callers = STORED_DELAY_S, SHARED_WRITES_MAX
+        self.pending = SharedCommit(owner, turn, delay_s, callers, self._on_committed)
         self.pending.absorb(turn)
         return True
 
@@ -214,6 +227,9 @@ class SharedCommit:
         if turn.message.deadline > self.turn.message.deadline:
             self.turn.message = turn.message  # one caller's short timeout must not fail the others
         self.turn.until = max(self.turn.until, turn.until or math.inf)
+        has_output = self.buffer.outgoing or self.buffer.publishes or self._activation.outbox.items
+        if self.is_for_stored and (has_output or not ok):  # something waits for it after all
+            self._callers = 0
         if not self._activation.queue and len(self.outcomes) >= self._callers:
             self.sealed.set()
 

@@ -282,7 +282,8 @@ async def run_method(
     """Run the method, commit its writes, and return its result."""
     pending = activation.sharing.pending
     if pending is not None and turn.earlier_commit is None:  # it may read only committed state
-        await (pending.ended.wait() if turn.shared else pending.flush())
+        may_collect = turn.shared and not pending.is_for_stored
+        await (pending.ended.wait() if may_collect else pending.flush())
         await activation.wait_for_ownership(turn)
     request_id = None
     fingerprint = b""
@@ -325,7 +326,7 @@ async def run_method(
         activation.state.once().keep(request_id, value, turn, fingerprint)
     if turn.buffer is not None or turn.marks:
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
-        is_busy = has_waited or activation.mailbox.queue
+        is_busy = has_waited or activation.mailbox.queue or activation.sharing.expects_more(turn)
         has_joined = is_busy and await activation.sharing.join(turn)
         if not has_joined:
             await activation.commit(turn)

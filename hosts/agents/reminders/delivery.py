@@ -67,7 +67,9 @@ class Deliveries:
         self._context = context
         self._group = context.group
         self._this_host = this_host
-        self._binding: Callable[[str], AgentRecord | None] = lambda name: self._group.machine.agent(name)
+        self._binding: Callable[[str], AgentRecord | None] = lambda name: self._group.machine.agent(
+            name
+        )
         self.schedule = DueQueue()
         self._changed: dict[str, bool] = {}
         """Agents to be looked up again, in order, and whether each was just taken over."""

@@ -22,8 +22,6 @@ attempts = []
 
 
 class Receiver(quorate.Agent):
-    consistency = "strong"
-
     async def add(self, item, padding=b""):
         await self.state.put("items", [*await self.items(), item])
 
@@ -53,8 +51,6 @@ class Receiver(quorate.Agent):
 
 
 class Sender(quorate.Agent):
-    consistency = "strong"
-
     async def act(self, fails=False):
         result = await script[-1](self, self.agents.get(Receiver, "receiver"))
         if fails:
@@ -63,7 +59,6 @@ class Sender(quorate.Agent):
 
 
 class SharingSender(quorate.Agent):
-    consistency = "strong"
     share_commits = True
 
     async def send(self, number):
