@@ -24,6 +24,7 @@ from quorate.core.storage.engine import LogEngine, Writer
 LOG, META = "log", "meta"
 LOG_TABLES = (LOG, META)
 PLACE_BITS = 20
+DEFER_S = 0.01
 FRESH_BYTES_MAX = 16 << 20
 """The limit on local records that are also cached in memory."""
 STALL_S = 0.25
@@ -63,6 +64,10 @@ class RedoLog:
         self.synced = 0
         """The last commit group that is on disk."""
         self.full = False
+        self.may_defer = False
+        """Set while updates are made that are durable elsewhere, so that they can share a sync."""
+        self.is_deferred = False
+        """Whether such updates wait for a timer."""
         self.own: deque[OwnRecord] = deque()
         self.own_bytes = 0
         self._foreign: deque[int] = deque()
@@ -158,6 +163,11 @@ class RedoLog:
         """Schedule a commit, unless one is already scheduled or running."""
         if self._planned or self._busy or self._stopped:
             return
+        if self.may_defer:
+            if not self.is_deferred:
+                self.scheduler.call_later(DEFER_S, self.plan)
+            self.is_deferred = True
+            return
         self._planned = True
         if self._last_bytes >= self.config.gather_bytes_min:
             share = min(1.0, self._last_bytes / self.config.gather_bytes_max)
@@ -168,7 +178,7 @@ class RedoLog:
         self.scheduler.call_soon(self._turn)
 
     def _turn(self) -> None:
-        self._planned = False
+        self._planned = self.is_deferred = False
         if self._busy or self._stopped:
             return
         self.before_commit()

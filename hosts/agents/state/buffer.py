@@ -302,6 +302,11 @@ class TurnBuffer:
         return self.receipt.asked == "strong" or bool(self.rows)
 
     @property
+    def is_redo_enough(self) -> bool:
+        """Whether the reply need not wait for the replica, as all its updates are strong."""
+        return self.weakest == "strong" and not self.sessions
+
+    @property
     def has_writes(self) -> bool:
         return bool(self.strong or self.rows) or self.has_local
 

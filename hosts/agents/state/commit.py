@@ -264,6 +264,7 @@ class Committer:
         if left_s <= 0:
             raise Timeout(f"agent {holder.name!r}: the turn was not committed in time")
         self.is_sending = True
+        progress.strong_views = None
         try:
             done = await progress.bindings.commit(
                 holder.name, holder.epoch, writes, marks, timeout=left_s, uploads=buffer.uploads
@@ -311,7 +312,12 @@ class Committer:
             await self._redo_local(until)
             return None
         buffer.has_effect = True
-        update = progress.apply(local, self._deps(buffer))
+        log = self._plane.replica.log
+        log.may_defer = buffer.is_redo_enough
+        try:
+            update = progress.apply(local, self._deps(buffer))
+        finally:
+            log.may_defer = False
         deleted_values.on_applied(progress, local.puts)
         if committed is not None:
             progress.on_redo_applied(local.mark, update.seq)
@@ -353,8 +359,7 @@ class Committer:
             keys = self._progress.keys
             what = f"agent {keys.agent!r}"
             return await self._core.wait_held(keys.turns, update.seq, buffer.wait_for, until, what)
-        is_covered = buffer.weakest == "strong" and not buffer.sessions  # by its redo record
-        if buffer.durable and not is_covered:
+        if buffer.durable and not buffer.is_redo_enough:
             await plane.durable.wait(update.seq, until)
         else:
             await plane.breathe()

@@ -56,6 +56,8 @@ def free_later(progress: Progress, key: str) -> None:
         progress.plane.spawn(_free_all(progress), "free deleted agent state")
     progress.deleted[key] = DeletedValue(progress.keyspace.floor(key), progress.last_own_seq)
     progress.usage.sizes.pop(key, None)
+    if progress.strong_views:
+        progress.strong_views.pop(key, None)
 
 
 async def _free_all(progress: Progress) -> None:

@@ -15,6 +15,7 @@ from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.tokens import Past
+from quorate.consistency.store.visible_state import View
 from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.version import SAFE_DEFAULTS_VERSION
@@ -116,6 +117,8 @@ class Progress:
     has_late_writes: bool = False
     """Whether an owner is known to have writes that another host made for the agent."""
 
+    strong_views: dict[str, View] | None = None
+    """The cache of `reads.py`. None while a commit may change the strong records."""
     deleted: dict[str, DeletedValue] = field(default_factory=dict[str, DeletedValue])
     """The strong values that weaker deletes have hidden. `deleted_values.py` manages them."""
     is_writing: bool = False
@@ -141,6 +144,7 @@ class Progress:
     def close(self) -> None:
         """Record that the activation has ended."""
         self.is_closed = True
+        self.strong_views = None
 
     @property
     def has_safe_defaults(self) -> bool:
@@ -160,9 +164,11 @@ class Progress:
         It needs this host's, another owner's, and as many reachable ones as make a majority. 0
         stands for an update that came from another owner's disk before this activation.
         """
-        plane, owners = self.plane, self.keyspace.homes(self.keys.turns)
-        if not seq or owners == plane.me or plane.replica.durable < seq:
-            return plane.replica.durable < seq
+        plane = self.plane
+        if plane.replica.durable < seq:
+            return True
+        if not seq or (owners := self.keyspace.homes(self.keys.turns)) == plane.me:
+            return False
         holders = set(plane.replica.holders(self.keyspace.name, self.keys.turns, seq))
         reachable = sum(host != plane.host_id and plane.context.is_up(host) for host in owners)
         needed = min(reachable, (len(plane.replica.others()) + 1) // 2)
@@ -262,6 +268,7 @@ class Progress:
     def on_redone(self) -> None:
         """Record that the replica has the local parts of all committed turns."""
         self._is_redo_due = False
+        self.strong_views = {}
 
     # --- redo records -----------------------------------------------------------------------------
 
@@ -278,9 +285,11 @@ class Progress:
         return entries
 
     def kept_redo(self) -> list[Redo]:
-        """Return the last record's entries that no other owner is known to have yet."""
-        seqs = self.redo_seqs
-        return [redo for redo in self.open_redo if self.is_only_here(seqs.get(redo.mark.place, 0))]
+        """Return the last record's entries from the first one that too few disks have."""
+        for at, redo in enumerate(self.open_redo):
+            if self.is_only_here(self.redo_seqs.get(redo.mark.place, 0)):
+                return self.open_redo[at:]
+        return []
 
     def on_redo_stored(self, entries: list[Redo], closed: ClosedRedo) -> None:
         """Record the redo records that a strong commit has left."""
@@ -330,6 +339,7 @@ class Progress:
 
     def committed(self, index: int) -> None:
         """Record the agent's latest strong commit."""
+        self.strong_views = {}
         self.seen = self.seen._replace(strong=max(index, self.seen.strong))
 
     def saw(self, past: Past) -> None:

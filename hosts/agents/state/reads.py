@@ -45,6 +45,8 @@ from quorate.hosts.user_code.value_validation import loaded
 WEAK_VERSION_BASE: Final = 1 << 52
 STRONG_KEYS_MAX: Final = 4096
 """How many keys without a weak write an activation remembers."""
+CACHED_KEYS_MAX: Final = 64
+CACHED_VALUE_BYTES_MAX: Final = 1024
 out_of_reach: WeakKeyDictionary[Unavailable, str] = WeakKeyDictionary()
 """Error -> the agent whose state was unreachable. Such an error is not the method's fault."""
 OnRead = Callable[[Keys, str, View], None]
@@ -152,7 +154,7 @@ class StateReads:
                 return View(draft.kind, alive, data, None, (data,), "", {}, draft.stamp)
         if progress.is_home or progress.holder.degraded:
             core.refuse_orphaned(key)
-            return (core.asked_for(among) if among else core).view(key)
+            return core.asked_for(among).view(key) if among else self._view_here(key)
         if level == "latest" and self._is_only_strong(key):
             return strong_view(core.record(key))
         view = await self._elsewhere(key, until, among)
@@ -162,6 +164,18 @@ class StateReads:
             self._strong_keys.discard(key)
         elif level == "latest" and len(self._strong_keys) < STRONG_KEYS_MAX:
             self._strong_keys.add(key)
+        return view
+
+    def _view_here(self, key: str) -> View:
+        """Read this host's copy. A small strong value is cached, since only the agent writes it."""
+        progress, core = self._progress, self._core
+        views = progress.strong_views
+        if views is None or progress.holder.degraded or self._plane.replica.read(core.name, key):
+            return core.view(key)
+        if (view := views.get(key)) is None:
+            view = core.view(key)
+            if len(views) < CACHED_KEYS_MAX and len(view.value or b"") <= CACHED_VALUE_BYTES_MAX:
+                views[key] = view
         return view
 
     def _is_only_strong(self, key: str) -> bool:

@@ -98,17 +98,16 @@ async def test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch
         leader = await cluster.leader()
         third = next(host for host in cluster.hosts.values() if host not in (home, leader))
         await third.agents.drain()
-        replica = home.runtime.stores.replica
-        send, ask = replica.send, RecoveryRpc.ask
-        answers_at = asyncio.get_running_loop().time() + 10
+        replica = leader.runtime.stores.replica
 
-        async def ask_late(*args):
-            if asyncio.get_running_loop().time() < answers_at:
-                raise quorate.Timeout("the peer is busy")
-            return await ask(*args)
+        async def time_out(*_):
+            raise quorate.Timeout("the peer is busy")
 
-        monkeypatch.setattr(RecoveryRpc, "ask", ask_late)
-        monkeypatch.setattr(replica, "send", lambda to, *rest: to == leader.id or send(to, *rest))
+        asyncio.get_running_loop().call_later(10, monkeypatch.undo)
+        monkeypatch.setattr(RecoveryRpc, "ask", time_out)
+        monkeypatch.setattr(replica.incoming, "on_message", lambda *_: None)
+        for name in ("absorb", "absorb_part"):
+            monkeypatch.setattr(replica, name, lambda *_: None)
         for _ in range(3):
             await tally.add("set")
             await pause(0.1)
