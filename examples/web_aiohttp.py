@@ -26,7 +26,7 @@ class Cart(quorate.Agent):
 
     async def add(self, sku: str) -> int:
         count = await self.state.get(sku, default=0) + 1
-        await self.state.put(sku, count, consistency="strong")
+        await self.state.put(sku, count)
         return count
 
     @quorate.shared  # read-only, so it may run concurrently with other turns

@@ -27,8 +27,6 @@ WAVE_S = 400
 class Cart(quorate.Agent):
     """Gives the dashboard some agents, writes and runs to show."""
 
-    consistency = "strong"
-
     async def add(self, item: str) -> None:
         await self.state.put("last", item)
 

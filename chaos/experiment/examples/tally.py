@@ -9,5 +9,5 @@ class Tally(Agent):
     async def add(self, amount: int) -> int:
         """Add to the total, and return it."""
         total: int = await self.state.get("total", default=0) + amount
-        await self.state.put("total", total, consistency="strong")
+        await self.state.put("total", total)
         return total

@@ -81,10 +81,11 @@ async def _come_up(activation: Activation, guard: Guard | None) -> None:
     host = activation.host
     cls = activation.cls.cls
     if not activation.anonymous:
+        is_split = (activation.spec.partition or cls.partition) == "split_brain"
         activation.state = await host.open_state(
             activation,
             keep_state=cls.keep_state,
-            consistency=cls.consistency or ("eventual" if cls.partition == "split_brain" else None),
+            consistency=cls.consistency or ("eventual" if is_split else None),
             bytes_max=cls.state_bytes_max,
         )
     activation.start_counts = True

@@ -132,6 +132,12 @@ async def test_what_an_unset_level_means(cls, options, is_strong):
         assert (receipts[-1].level == "strong") == (receipts[-1].index is not None) == is_strong
 
 
+async def test_an_agent_that_is_started_with_split_brain_is_eventual():
+    async with one_on_b(Tally, partition="split_brain") as (_, tally):
+        await tally.write({})
+        assert receipts[-1].index is None
+
+
 async def test_an_unset_level_is_eventual_during_an_upgrade():
     async with on_a_follower(command_version_max=11) as (_, _, tally, _):
         await tally.write({})
