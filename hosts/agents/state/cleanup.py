@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.consistency.replica.states import RegisterState
@@ -32,6 +34,8 @@ if TYPE_CHECKING:
 
 CLEAN: Final = "agent.clean"
 WAITING_SCOPES_MAX: Final = 100_000
+SCOPES_AT_ONCE: Final = 16
+"""Each takes a Raft command, so one at a time would fall behind short-lived agents."""
 STEP_KEYS: Final = 64
 """The number of keys that are deleted locally before yielding to the event loop."""
 PAUSE_FIRST_S: Final = 0.1
@@ -67,26 +71,32 @@ class Cleanup:
             self._tasks.spawn(self._run())
 
     async def _run(self) -> None:
-        failures, error_log = 0, self._context.group.error_log
-        while self._waiting:
-            scope = next(iter(self._waiting))
-            what = f"the deletion of the state of the stopped agent {scope!r}"
-            try:
-                await self._clean(scope)
-            except Stopped:
-                break
-            except QuorateError as error:
-                error_log.ended(what, error)
-                failures += 1
-                self._counts["retries"] += 1
-                self._waiting[scope] = self._waiting.pop(scope)  # requeue at the end
-                await asyncio.sleep(backoff_s(failures, PAUSE_FIRST_S, PAUSE_MAX_S))
-            else:
-                self._waiting.pop(scope, None)
-                self._counts["scopes"] += 1
-                error_log.succeeded(what)
-                failures = 0
+        failures = 0
+        with suppress(Stopped):
+            while scopes := list(islice(self._waiting, SCOPES_AT_ONCE)):
+                has_progressed = any(await asyncio.gather(*map(self._attempt, scopes)))
+                failures = 0 if has_progressed else failures + 1
+                if failures:
+                    await asyncio.sleep(backoff_s(failures, PAUSE_FIRST_S, PAUSE_MAX_S))
         self.idle.set()
+
+    async def _attempt(self, scope: str) -> bool:
+        """Delete a scope, or move it to the end of the queue and return False."""
+        what = f"the deletion of the state of the stopped agent {scope!r}"
+        error_log = self._context.group.error_log
+        try:
+            await self._clean(scope)
+        except Stopped:
+            raise
+        except QuorateError as error:
+            error_log.ended(what, error)
+            self._counts["retries"] += 1
+            self._waiting[scope] = self._waiting.pop(scope)
+            return False
+        del self._waiting[scope]
+        self._counts["scopes"] += 1
+        error_log.succeeded(what)
+        return True
 
     async def _clean(self, scope: str) -> None:
         """Delete a scope's strong and local keys. Raises `Unavailable` if that is not possible
