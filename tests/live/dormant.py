@@ -26,7 +26,11 @@ class Cart(quorate.Agent):
     kind = "Cart"
     idle_after_s = 3
 
+    async def on_start(self) -> None:
+        await self.state.put("items", ["tea"])
+
     async def where(self) -> str:
+        assert await self.state.get("items") == ["tea"]
         return self.host_id
 
 

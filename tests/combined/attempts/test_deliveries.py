@@ -190,7 +190,7 @@ async def test_a_periodic_reminder_goes_on_and_keeps_one_dead_letter():
         await pause(7)
         assert len(calls) == 10
         with pytest.raises(quorate.LimitExceeded):
-            await worker.set(count=200, after=5)
+            await worker.set(count=300, after=5)
         with pytest.raises(quorate.UsageError, match="tries"):
             await worker.set(after=5, retry=0)
 
