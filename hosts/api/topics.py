@@ -185,7 +185,7 @@ class Publish(OneTopic):
     subject: Annotated[Word, "The subject that watches match against"]
     value: Value = None
     consistency: Annotated[
-        Literal["strong", "eventual"] | None, "strong, or eventual (the default)", QUERY
+        Literal["strong", "eventual"] | None, "strong (the default), or eventual", QUERY
     ] = None
     wait_for: Annotated[
         Positive | None, "Respond once this many hosts have the message on disk", QUERY
@@ -218,18 +218,18 @@ class Published(Struct):
 async def publish(call: Call, request: Publish) -> Published:
     """Publish a message.
 
-    The write is eventual unless `consistency=strong` is given. The `Idempotency-Key` becomes the
-    message ID.
+    The write is strong unless `consistency`, `wait_for` or `durable=false` is given. The
+    `Idempotency-Key` becomes the message ID.
     """
-    level: Any = request.consistency
+    how: Any = {"consistency": request.consistency, "durable": request.durable}
+    if request.wait_for is not None:
+        how["wait_for"] = request.wait_for
     receipt = await call.host.topic(request.name).publish(
         request.subject,
         request.value,
-        consistency=level,
-        wait_for=request.wait_for or 1,
-        durable=request.durable,
         timeout=call.timeout,
         request_id=call.request_id,
+        **how,
     )
     return Published(*(getattr(receipt, name) for name in Published.__struct_fields__))
 

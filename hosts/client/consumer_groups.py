@@ -149,9 +149,7 @@ class RemoteGroupConsumer(Consumers):
 
     def _refuse(self, error: QuorateError) -> None:
         """Pass a permanent error to the members that wait. Only reports are still retried."""
-        for member in list(self.asking):
-            del self.asking[member]
-            member.refuse(error)
+        self.refuse(error)
         self._is_settled = not (self.finished or self.failed or self._is_in_doubt)
         self.notification.notify()
 

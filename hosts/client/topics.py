@@ -9,6 +9,7 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import Any, cast
 
+from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.receipts import Receipt
 from quorate.core import tracing, typed
 from quorate.core.acting_instance import refuse_if_replaced
@@ -56,6 +57,8 @@ class RemoteTopic(Topic[Any]):
         refuse_if_replaced()
         message = (subject, rows.encode_value(self.name, value, self._kind), tracing.capture())
         session, timeout_s = update.pop("session", None), update.pop("timeout", None)
+        # Without a level, a host of the previous release would publish as `eventual`.
+        update["consistency"] = update.get("consistency") or default_level(update)
         again = {name: update.pop(name, None) for name in ("request_id", "retry")}
 
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:

@@ -16,12 +16,13 @@ from typing import Any, Final
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.hosts.health.blocked_work import BlockedWork
 from quorate.hosts.health.client_registry import ClientRegistry
-from quorate.hosts.health.diagnosis import Findings, Report, evaluate
+from quorate.hosts.health.diagnosis import QUEUES_SHOWN, Findings, Report, evaluate
 from quorate.hosts.health.queues import QueueActivity
 from quorate.hosts.health.report import AgentCounts, DetailCollector, report_of
 from quorate.hosts.health.stop_check import ok_to_stop
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.runtime.upgrade_check import HEALTH_REPORT
+from quorate.hosts.topics import backlog
 
 REACHABILITY: Final = "admin.reachability"
 ROUND_RATIO: Final = 0.4
@@ -85,6 +86,7 @@ class HealthCollector:
             if own["ready"] and found.leader and not found.absent:
                 group = self._runtime.group
                 found.missing_stages = group.machine.jobs.missing_stages(group.time.now_ms())
+                found.backlogs = backlog.recorded(group.machine, QUEUES_SHOWN)
                 found.unserved = await self.queues.unserved(timeout_s * WORKERS_RATIO)
         return found
 

@@ -11,6 +11,8 @@ from typing import Any, Final, Literal, NamedTuple
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO
 from quorate.core.raft.slow_member import SLOW_SYNC_S
 from quorate.hosts.partition.view import HEARD_S, is_heard
+from quorate.hosts.topics import backlog
+from quorate.hosts.topics.backlog import Backlog
 
 # --------------------------------------------------------------------------------------------------
 # Combines the members' reports to show which hosts answer, reach each other and lag behind.
@@ -35,6 +37,7 @@ class Findings:
     """See `BlockedWork.find`."""
     missing_stages: Sequence[tuple[str, str | int]] = ()
     """See `JobReads.missing_stages`."""
+    backlogs: dict[str, Backlog] = field(default_factory=dict[str, Backlog])
     unserved: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
     """See `QueueActivity.unserved`."""
     tried: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
@@ -248,6 +251,7 @@ KINDS: Final = (
     "paused",
     "runs_suspended",
     "queue_unserved",
+    "topic_backlog",
     "messages_deleted",
 )
 NETWORK: Final = (
@@ -300,6 +304,7 @@ def evaluate(found: Findings) -> dict[str, Any]:
             problems.append(DetectedProblem("paused", [], what, remedy))
         else:
             problems += _of_queues(found.unserved)
+            problems += _of_topics(found.backlogs)
             for queue, stage in found.missing_stages[:QUEUES_SHOWN]:
                 what = f"jobs of pipeline {queue!r} wait for the removed or moved stage {stage!r}"
                 remedy = "Run a worker with the earlier stages until they are done, or cancel them."
@@ -614,6 +619,14 @@ def _of_stalled_work(stalled: dict[str, Any]) -> Iterator[DetectedProblem]:
             "all."
         )
         yield DetectedProblem("runs_suspended", [], what, remedy, ", ".join(reasons) + more)
+
+
+def _of_topics(backlogs: dict[str, Backlog]) -> Iterator[DetectedProblem]:
+    for topic, (share, group, _) in backlogs.items():
+        state = "refuses publishes" if share >= backlog.FULL_SHARE else "is more than half full"
+        more = f"it keeps the messages that group {group!r} has not read"
+        remedy = backlog.remedy(topic, group)
+        yield DetectedProblem("topic_backlog", [], f"topic {topic!r} {state}", remedy, more)
 
 
 def _of_queues(unserved: Sequence[dict[str, Any]]) -> Iterator[DetectedProblem]:

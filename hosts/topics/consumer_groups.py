@@ -17,11 +17,11 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.error_logging import Cause
+from quorate.core.errors import UsageError
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
-from quorate.core.usage_warnings import warn_once
 from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.model.departure import Phase
 from quorate.hosts.topics import attempts, dead_letters, rows
@@ -41,7 +41,7 @@ BATCH_BYTES: Final = 1 << 20
 TURN_S: Final = 0.2
 """How long a process leaves a message to each process that is before it in the line."""
 COMPARED_GROUPS_MAX: Final = 500
-"""A new group's name is compared with this many groups of its topic."""
+"""A new name is compared with this many groups, because old ones have no `PATTERN` row."""
 PASSED_OVER_ROWS_MAX: Final = 8
 """The number of other processes that one transaction removes from the line."""
 
@@ -164,7 +164,11 @@ class GroupConsumer(Consumers):
         log, index = await self._host.logs.with_group(*self.key)
         group_row = rows.get(self.background.group.machine, self._key)
         if group_row is None and (self.asking or self.first is not None):
-            await self._create(log)
+            try:
+                await self._create(log)
+            except UsageError as error:
+                self.first = None
+                self.refuse(error)
             return self.check_soon()
         self.first, self._is_deferring = None, False
         plan = Round()
@@ -213,22 +217,29 @@ class GroupConsumer(Consumers):
         floor = rows.still(rows.key_of(rows.FLOOR, self._topic), log.floor or None)
         newest = rows.put(rows.key_of(rows.NEWEST_GROUP, self._topic), self.background.unique())
         missed = rows.put(self._missed_key, log.floor if first < log.floor else 0)
+        latest_key = rows.key_of(rows.PATTERN, self._topic, rows.id_of(self._name))
+        latest = rows.get(self.background.group.machine, latest_key)
+        if not restart:  # its namesakes were deleted with it, and come back too
+            self._refuse_other_pattern(latest)
+        unchanged = rows.still(restart_key, restart), rows.still(latest_key, latest), floor
+        named = rows.put(latest_key, [self._name, self._pattern.text])
         await self.background.write(
-            [rows.still(self._key, None), rows.still(restart_key, restart), floor],
-            [self._at(first), rows.delete(restart_key), newest, missed],
+            [rows.still(self._key, None), *unchanged],
+            [self._at(first), rows.delete(restart_key), newest, missed, named],
         )
-        for record in self.background.group.machine.kv_range(
-            prefix=rows.key_of(rows.GROUP, self._topic, ""),
-            ns=rows.NAMESPACE,
-            limit=COMPARED_GROUPS_MAX,
-        ):
+
+    def _refuse_other_pattern(self, latest: list[str] | None) -> None:
+        """Raise `UsageError` if a group has this name. `latest` is its `PATTERN` row."""
+        machine, prefix = self.background.group.machine, rows.key_of(rows.GROUP, self._topic, "")
+        if latest:
+            prefix += rows.id_of(*latest)
+        for record in machine.kv_range(prefix=prefix, ns=rows.NAMESPACE, limit=COMPARED_GROUPS_MAX):
             name, pattern, *_ = codec.loads(record.value)
-            if name == self._name and pattern != self._pattern.text:
-                warn_once(
-                    ("group pattern", self._topic, name),
-                    f"group {name!r} of topic {self._topic!r} exists with the pattern {pattern!r}, "
-                    f"so {self._pattern.text!r} starts a second group without its backlog. Keep a "
-                    "consumer with the old pattern until that is done, or use another group name",
+            if name == self._name:
+                raise UsageError(
+                    f"group {name!r} of topic {self._topic!r} has the pattern {pattern!r}, not "
+                    f"{self._pattern.text!r}. Use another group name, or finish its backlog "
+                    f"and delete it with `await topic.forget({name!r})`"
                 )
 
     @property

@@ -152,6 +152,11 @@ class Consumers(ABC):
         else:
             self.end_batch()
 
+    def refuse(self, error: QuorateError) -> None:
+        """Pass a permanent error to the members that wait."""
+        while self.asking:
+            self.asking.popitem()[0].refuse(error)
+
     def on_finished(self, position: int) -> None:
         """Record that a message is done, and size the next batch to take half of `BATCH_S`."""
         self.finished[position] = None

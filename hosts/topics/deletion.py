@@ -23,7 +23,7 @@ from quorate.hosts.topics.unsequenced import UnsequencedMessages
 
 REMEMBERED_MS: Final = 7 * 24 * 3600 * 1000
 """How long a deleted topic's last position stays, for old cursors and for its consumer groups."""
-_REMOVED: Final = (rows.NEWEST_GROUP, rows.MISSED, rows.IDLE, rows.DEAD, rows.OPTION)
+_REMOVED: Final = (rows.NEWEST_GROUP, rows.MISSED, rows.PATTERN, rows.IDLE, rows.DEAD, rows.OPTION)
 
 
 class Deleter:

@@ -104,6 +104,8 @@ class Log:
         self.waiters = SubjectIndex[Waiter]()
         self.busy_readers = WeakSet[LogReader]()
         self.used_at = 0.0
+        self.read_by: tuple[object, int] = (), 0
+        """A set of consumer groups, and a position up to which they need no message."""
 
     @property
     def last(self) -> int:

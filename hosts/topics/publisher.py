@@ -31,12 +31,13 @@ from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.model.turn import Turn, current_turn
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, size_of
+from quorate.hosts.topics.backlog import Backlogs
 from quorate.hosts.topics.declarations import PendingDeclarations
 from quorate.hosts.topics.rows import Row, Stored
 from quorate.hosts.topics.unsequenced import STORE, UnsequencedMessages
 
 OPTIONS: Final = ("consistency", "session", "wait_for", "durable", "timeout", "request_id", "retry")
-DEFAULTS: Final = store_options.Defaults("eventual")
+DEFAULTS: Final = store_options.Defaults("strong", is_implicit=True)
 PLAIN_OPTIONS: Final = frozenset(("consistency", "session", "timeout"))
 PLAIN_LEVELS: Final = ("strong", "eventual")
 _PLAIN: Final = UpdateRequest("strong", 0.0)[2:]
@@ -73,8 +74,10 @@ class Publisher:
         background: BackgroundWork,
         unsequenced: UnsequencedMessages,
         declared: PendingDeclarations,
+        backlogs: Backlogs,
     ) -> None:
         self._background, self._unsequenced, self._declared = background, unsequenced, declared
+        self._backlogs = backlogs
         self._group = background.group
         self.total = 0
         self._batcher = Batcher(self._group.own_loop, self._write_batch, BATCH)
@@ -129,7 +132,7 @@ class Publisher:
 
     async def publish(self, topic: str, draft: Draft, options: Any) -> Receipt:
         """See `Topic.publish`."""
-        store, level = self._store, options.get("consistency", "eventual")
+        store, level = self._store, options.get("consistency", "strong")
         if (
             store.agreed
             and not self._waiting_publishes
@@ -143,6 +146,8 @@ class Publisher:
         self.total += 1
         turn = self._open_turn()
         if turn is not None:
+            await self._backlogs.refuse_if_full(topic, request.until, is_strong=True)
+        if turn is not None and turn.can_write:  # a task may outlive its turn
             return self._with_commit(turn, self._row(topic, draft), request)
         if request.session is not None and needs_check(store.core.plane, request.session):
             await check_session(store.core.plane, request.session, request.until)
@@ -271,6 +276,7 @@ class Publisher:
         if request.session is not None:
             await writes.caught_up(row.topic, request.session.past, request.until)
         if not writes.made_locally(row.topic, request.request_id):
+            await self._backlogs.refuse_if_full(row.topic, request.until, is_strong=False)
             refuse_if_lost(self._group)
         receipt = await writes.make_here(row.topic, partial(self._unsequenced.put, row), request)
         if isinstance(row, Row):
@@ -284,6 +290,8 @@ class Publisher:
         store_options.refuse_local_options(core.what(row.topic), request)
         await core.refuse_without_majority(row.topic, request.until)
         await self._declared.wait(request.until)
+        if not (request.request_id and group.once.is_done(_thing_of(row), request.request_id)):
+            await self._backlogs.refuse_if_full(row.topic, request.until, is_strong=True)
         sent = (row.put(self._background.unique()), size_of(row))
         left_s = plane.left(request.until)
         request_id = request.request_id or None

@@ -104,7 +104,9 @@ class _RemoteMember:
     def take(self, position: int, given: Row | Compacted) -> None:
         self._taken.append((position, given.encode() if isinstance(given, Row) else None))
 
-    def refuse(self, error: QuorateError) -> None: ...
+    def refuse(self, error: QuorateError) -> None:
+        raise error  # it ends the request
+
     def interrupt(self) -> None: ...
 
 

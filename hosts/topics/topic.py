@@ -104,7 +104,8 @@ class Topic(Generic[T]):
             subject: The subject that watches match against: up to 256 bytes, without `*`.
             value: The payload.
             **update: The options of a store update, such as `consistency`, `timeout`, `request_id`
-                and `retry`. The consistency defaults to `"eventual"`.
+                and `retry`. The consistency is `"strong"`, unless the call has `wait_for` or
+                `durable=False`.
 
         Returns:
             The receipt of the write. In a turn, this is the turn's receipt.
@@ -112,6 +113,7 @@ class Topic(Generic[T]):
         Raises:
             UsageError: An argument is invalid or too large, or the topic is reserved for the
                 cluster's own events.
+            Overloaded: The topic is full of messages that a consumer group has not read.
             Unavailable: The cluster did not answer in time. The error's `outcome` tells whether the
                 message was published.
         """
@@ -146,8 +148,8 @@ class Topic(Generic[T]):
             pattern: The subjects to watch. `*` matches any characters.
             after: A cursor, or 0 for the oldest retained message. By default the watch starts with
                 the next message. An existing consumer group continues from its own position.
-            group: Watches with the same group and pattern form a consumer group and share the
-                messages.
+            group: Watches with the same group form a consumer group and share the messages. Reading
+                raises `UsageError` if the group exists with another pattern.
             retry: The attempts and the backoff for a message of the group. Default: `Retry(8)`.
             timeout: Seconds after which an attempt at a message of the group has failed. By default
                 there is no limit.
@@ -289,7 +291,7 @@ class Topic(Generic[T]):
         machine = await self._group.read_point("linearizable", timeout)
         gone: list[str] = []
         of_groups = (rows.CLAIM, rows.DEAD, rows.COPY, rows.IDLE, rows.MISSED, rows.GROUP)
-        for kinds in (of_groups, (rows.RESTART,), (rows.HANDLER,)):
+        for kinds in (of_groups, (rows.PATTERN,), (rows.RESTART,), (rows.HANDLER,)):
             for key, kept in rows.under(machine, kinds[-1], self.name).items():
                 gone += [kind + key[1:] for kind in kinds if kept[0] == listener]
         kv = KV(self._group, rows.NAMESPACE)

@@ -22,6 +22,7 @@ from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.topic_messages import check_word
 from quorate.hosts.topics import group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
+from quorate.hosts.topics.backlog import Backlogs
 from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext
 from quorate.hosts.topics.consumers import Process, hand_back_all
 from quorate.hosts.topics.declarations import PendingDeclarations
@@ -63,11 +64,12 @@ class Topics:
         self.logs = Logs(background)
         self.declared = PendingDeclarations(background)
         self.unsequenced = UnsequencedMessages(background, self.logs, self.declared.wait)
-        self.publisher = Publisher(background, self.unsequenced, self.declared)
+        backlogs = Backlogs(background, self.logs)
+        self.publisher = Publisher(background, self.unsequenced, self.declared, backlogs)
         self.events = SystemEvents(background, self.declared, self.publisher)
         self.emit = self.events.emit
         self._router = Router(background, self.logs, start, self.events.give_up)
-        self._retention = Retention(background, self.logs, self._router)
+        self._retention = Retention(background, self.logs, self._router, backlogs)
         self.deleter = Deleter(
             background, self.logs, self.unsequenced, self.declared, self._retention
         )
@@ -148,7 +150,7 @@ class Topics:
                 self._on_lease_gone(lease)
         if rows.NAMESPACE not in events[2::EVENT_FIELDS]:
             return
-        grown: dict[str, None] = {}
+        grown: dict[str, int] = {}
         for at in range(0, len(events), EVENT_FIELDS):
             revision, _, namespace, key, value, version = events[at : at + 6]
             if namespace != rows.NAMESPACE or "*" not in key:
@@ -159,11 +161,12 @@ class Topics:
             elif kind != rows.MESSAGE:
                 self._on_row(kind, name, rest, value)
             elif value is not None and version == 1:  # not the rest of a pack, see retention.py
-                grown[name] = None
+                grown[name] = grown.get(name, 0) + len(value)
                 if (log := self.logs.open.get(name)) is not None:
                     log.on_message(revision, key, value)
         if self._group.leads:
-            for topic in grown:
+            for topic, size_bytes in grown.items():
+                self._retention.on_grown(topic, size_bytes)
                 self._maintain(topic)
 
     def _on_lease_gone(self, lease: int) -> None:
@@ -224,6 +227,8 @@ class Topics:
                 self._maintain(topic)
             after = page[-1]
             await asyncio.sleep(0)
+        async for key, _ in rows.scan(self._group, rows.BACKLOG):  # its topic may be empty
+            self._retention.check_later(key.partition("*")[2])
         async for key, _ in rows.scan(self._group, rows.WANTED):
             self._router.on_wanted(key.partition("*")[2])
 

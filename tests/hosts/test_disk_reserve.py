@@ -294,7 +294,7 @@ async def test_refused_deliveries_are_held(cluster, beside):
     host, names = cluster.hosts["a"], ["handler", "reminder", "tell"]
     await host.agents.get(Sized, "reminder").plan("reminder")
     host.agents.get(Sized, "tell").options(delivery="exactly_once").tell.note("tell")
-    await host.topic("reserve-news").publish("s", 1)
+    await host.topic("reserve-news").publish("s", 1, consistency="eventual")
     await pause(1)
     await set_free(cluster, FULL)
     await pause(30)

@@ -202,7 +202,7 @@ class Workload:
             await host.topic(TOPIC).publish("item", label, consistency="strong")
             self._strong("messages", label)
         else:
-            receipt = await host.topic(TOPIC).publish("item", label)
+            receipt = await host.topic(TOPIC).publish("item", label, consistency="eventual")
             owners = self._hosts if len(self._hosts) <= 3 else ()
             self._eventual("messages", label, owners, receipt.replicas)
 

@@ -56,7 +56,7 @@ async def in_job(running, host):
 async def in_message(running, host):
     task = asyncio.create_task(host.topic("news").watch(group="readers").work(with_child))
     await asyncio.sleep(0.5)
-    await running.hosts["a"].topic("news").publish("key", 1)
+    await running.hosts["a"].topic("news").publish("key", 1, consistency="eventual")
     return task
 
 

@@ -26,7 +26,7 @@ async def write(host, label, replicas=3):
     await shop.or_set("tags").add(label)
     await shop.put(f"key {label}", label)
     await shop.put("last", label)
-    await host.topic("news").publish("sale", label)
+    await host.topic("news").publish("sale", label, consistency="eventual")
 
 
 async def read(host, labels):

@@ -54,7 +54,7 @@ async def test_both_paths_give_the_same_receipts(hosts: int) -> None:
             await direct.minting.ready()
             assert direct.minting.read(direct.token) == (vector, direct.index or 0, stamp)
             assert direct.replicas
-            moving = {"version": 0, "index": 0, "past": 0, "replicas": 0}
+            moving = {"version": 0, "index": 0, "replicas": 0}
             assert direct._replace(**moving) == general._replace(**moving)
         with pytest.raises(WrongType):
             await store.put(counter.key, 1, consistency="strong")

@@ -21,7 +21,7 @@ async def messages_after_recovery(folder, monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(unsequenced.UnsequencedMessages, "_place", never)
             for value in ("lost", "second", "third"):
-                await a.topic("news").publish("item", value)
+                await a.topic("news").publish("item", value, consistency="eventual")
             (first,) = [
                 key
                 for key in a.runtime.stores.replica.keys(unsequenced.STORE)

@@ -81,10 +81,10 @@ async def test_a_topic_watch_outlasts_the_retention_of_other_subjects(is_injecte
     async with VirtualCluster.local(1) as cluster:
         topic = cluster.hosts["a"].topic("t", messages_max=2)
         quiet, lagging = topic.watch("own"), topic.watch("own*")
-        await topic.publish("own", "first")
+        await topic.publish("own", "first", consistency="eventual")
         assert (await anext(quiet)).value == (await anext(lagging)).value == "first"
         for subject in ("other", "own too", "other", "other", "other", "own"):
-            await topic.publish(subject, "later")
+            await topic.publish(subject, "later", consistency="eventual")
         await wait(3)
         with pytest.raises(quorate.Compacted):
             await anext(lagging)
@@ -102,13 +102,13 @@ async def test_a_topic_watch_keeps_the_index_for_as_long_as_it_exists(how, monke
         topic = host.topic("t", messages_max=2)
         watch = topic.watch("own")
         if how != "not yet read":
-            await topic.publish("own", "first")
+            await topic.publish("own", "first", consistency="eventual")
             await anext(watch)
         if how == "after a snapshot":
             host.runtime.topics.on_snapshot_installed()
         await wait(5)
         for subject in ("other", "other", "other", "own"):
-            await topic.publish(subject, "later")
+            await topic.publish(subject, "later", consistency="eventual")
         await wait(3)
         assert (await anext(watch)).value == "later"
         del watch
@@ -118,7 +118,7 @@ async def test_a_topic_watch_keeps_the_index_for_as_long_as_it_exists(how, monke
 
 async def test_a_message_that_is_dropped_while_the_index_loads_is_not_skipped(monkeypatch):
     async with VirtualCluster.local(3) as cluster:
-        await cluster.hosts["a"].topic("t").publish("own", "missed")
+        await cluster.hosts["a"].topic("t").publish("own", "missed", consistency="eventual")
         await wait(1)
         follower, _, leader = sorted(
             cluster.hosts.values(), key=lambda host: host.runtime.group.leads
@@ -126,7 +126,7 @@ async def test_a_message_that_is_dropped_while_the_index_loads_is_not_skipped(mo
         monkeypatch.setattr(follower.runtime.topics.background, "soon", lambda *_: None)
         watch = follower.topic("t").watch("own", after=0)
         await leader.topic("t").purge()
-        await leader.topic("t").publish("own", "later")
+        await leader.topic("t").publish("own", "later", consistency="eventual")
         await wait(1)
         with pytest.raises(quorate.Compacted):
             await anext(watch)

@@ -62,7 +62,7 @@ async def test_every_living_agent_gets_each_message_once_in_order(cluster, a, b,
     await pause(1.5)  # they leave memory
     await publish(b.topic("t"), range(25))
     await cluster.kill(a)
-    await b.topic("t").publish("n", 25)
+    await b.topic("t").publish("n", 25, consistency="eventual")
     await b.topic("t").publish("other", 26)
     await pause(8)
     assert [await one.notes() for one in screens] == [list(range(26))] * 6

@@ -76,7 +76,7 @@ async def test_a_cancelled_wait_costs_a_message_no_attempt(cluster, a, b, c):
 @scenario()
 async def test_a_group_is_notified_of_its_own_dropped_messages(cluster, a, b, c):
     topic = b.topic("t", messages_max=2)
-    slow, rare = topic.watch("n", group="g"), topic.watch("rare", group="g")
+    slow, rare = topic.watch("n", group="g"), topic.watch("rare", group="h")
     await publish(topic, range(9))
     await publish(topic, ["now"], "rare")
     await pause(2)

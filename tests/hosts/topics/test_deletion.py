@@ -33,7 +33,7 @@ async def test_a_purge_keeps_options_groups_and_dead_letters(cluster, a, b, c):
     await with_failures(topic)
     await publish(topic, range(1200))
     with patch.object(unsequenced, "GATHER_S", 100):
-        await topic.publish("n", "without a position")
+        await topic.publish("n", "without a position", consistency="eventual")
         assert await topic.purge() == 1204
     await publish(topic, ["new"])
     for watch in (slow, c.topic("t").watch(group="g")):

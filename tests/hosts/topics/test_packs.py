@@ -67,4 +67,4 @@ async def test_each_caller_has_its_own_cancellation_and_error(cluster, a, b, c):
     assert [type(one) for one in errors] == [quorate.NoQuorum] * 3
     for timeout in (-1, [1], "1"):
         with pytest.raises(quorate.UsageError, match="timeout must be"):
-            await topic.publish("n", 0, timeout=timeout)
+            await topic.publish("n", 0, timeout=timeout, consistency="eventual")

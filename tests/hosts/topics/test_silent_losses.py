@@ -133,20 +133,6 @@ def test_dropping_unread_messages_is_reported(monkeypatch, usage_log, bug):
         on_host(scenario)
 
 
-@pytest.mark.parametrize("bug", ["", "topics.consumer_groups.COMPARED_GROUPS_MAX"])
-def test_a_group_name_with_a_second_pattern_is_reported(monkeypatch, usage_log, bug):
-    async def scenario(host):
-        for name, pattern in (("g", "a"), ("g", "a"), ("h", "b"), ("g", "b")):
-            assert not usage_log()
-            worker = asyncio.create_task(host.topic("t").watch(pattern, group=name).work(fail))
-            await pause(1)
-            worker.cancel()
-        assert ["second group" in text for text in usage_log()] == [True]
-
-    with injected(monkeypatch, bug, 0):
-        on_host(scenario)
-
-
 async def handle_one(host, source, call, failures, options):
     account, attempts = await host.agents.start(Account, name="account:1"), []
 

@@ -29,8 +29,8 @@ async def test_strong_messages_have_one_order_from_any_point_on_any_host(cluster
 async def test_a_message_has_its_type_and_says_where_it_is_from(cluster, a, b, c):
     watch = b.topic("t", type=Order).watch("paid.*")
     correlation_id.set("req-1")
-    await a.topic("t").publish("sent.1", Order(0))
-    await a.topic("t").publish("paid.1", "no order")
+    await a.topic("t").publish("sent.1", Order(0), consistency="eventual")
+    await a.topic("t").publish("paid.1", "no order", consistency="eventual")
     receipt = await a.topic("t").publish("paid.2", Order(2), wait_for=3, session=a.session())
     assert (receipt.achieved, len(receipt.replicas)) == ("session", 3)
     await a.topic("t").publish("paid.3", Order(3), durable=False)
@@ -62,7 +62,7 @@ async def test_a_minority_publishes_and_reads_and_nothing_comes_twice(cluster, a
         await publish(c.topic("t"), [0])
     await publish(c.topic("t", ttl=1000), [1, 2], consistency="eventual")
     with patch.object(unsequenced, "WAITING_MESSAGES_MAX", 2), pytest.raises(quorate.Overloaded):
-        await c.topic("t").publish("n", 0)
+        await c.topic("t").publish("n", 0, consistency="eventual")
     await publish(a.topic("t"), [3])
     assert (await values(here), await values(there)) == ([1, 2], [3])
     moved = b.topic("t").watch(after=here.cursor)
@@ -75,10 +75,10 @@ async def test_a_minority_publishes_and_reads_and_nothing_comes_twice(cluster, a
 
 @scenario()
 async def test_eventual_messages_outlive_their_host_and_a_restart(cluster, a, b, c):
-    await b.topic("t").publish("n", 0)
+    await b.topic("t").publish("n", 0, consistency="eventual")
     await pause(1)
     cut_off(cluster, c)
-    await c.topic("t").publish("n", 2)
+    await c.topic("t").publish("n", 2, consistency="eventual")
     await cluster.kill(c)
     heal(cluster)
     with patch.object(unsequenced, "GATHER_S", 100):
