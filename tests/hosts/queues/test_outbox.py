@@ -27,7 +27,7 @@ class Shop(quorate.Agent):
         return [job.id for job in put]
 
     async def order_at_once(self, value):
-        await self.agents.queue("q").put(value)
+        await self.agents.queue("q").put(value, delivery="at_most_once")
         raise ValueError("rolled back")
 
     async def misuse(self):
