@@ -7,6 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
 from quorate.hosts.agents.api import agents as agents_module
@@ -72,9 +73,9 @@ class SharingSender(quorate.Agent):
 
 
 @asynccontextmanager
-async def started(size=2, *, has_receiver=True):
+async def started(size=2, *, has_receiver=True, **settings):
     attempts.clear()
-    async with VirtualCluster.local(size) as cluster:
+    async with VirtualCluster.local(size, **settings) as cluster:
         for host in cluster.hosts.values():
             for cls in (Sender, SharingSender, Receiver):
                 host.agents.register(cls)
@@ -273,6 +274,16 @@ async def failed_shared_commit():
             attempts.append("")
             await turn(cluster, act, settle_s=30)
         assert await items(cluster) == list(range(50))
+
+
+async def test_a_group_at_the_previous_version_sends_at_once():
+    async def act(sender, receiver):
+        receiver.tell.add("sent")
+        await sender.agents.queue("jobs").put("sent", request_id="one")
+
+    async with started(command_version_max=COMMAND_VERSION_MIN) as cluster:
+        await turn(cluster, act, fails=True, consistency="strong")
+        assert await items(cluster) == await jobs(cluster) == ["sent"]
 
 
 BUGS = {

@@ -92,7 +92,7 @@ class Shop(quorate.Agent):
         getattr(proxy(self.agents, version, delivery="exactly_once", **options).tell, method)()
 
     async def tell_then(self, text):
-        proxy(self.agents).tell.note(text)
+        proxy(self.agents, delivery="at_most_once").tell.note(text)
 
 
 def shop(host):
