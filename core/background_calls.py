@@ -27,6 +27,7 @@ from quorate.core.errors import (
     Unavailable,
 )
 from quorate.core.fence import current_fence, write_in_flight
+from quorate.core.group.fingerprints import current_attempt
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
 from quorate.core.tuples import maker
@@ -107,6 +108,8 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
             return await resend(call, *args, **options)
     if (work := call_context.get()) is None:
         return await call(*args, **options)
+    if (attempt := current_attempt.get()) and (once := attempt.intercept(call, args, options)):
+        return await once
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
     began, refusals, token = now(), count(1), call_context.set(None)
     try:

@@ -10,6 +10,7 @@ from typing import Generic, NamedTuple, Protocol
 
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.tokens import Past
+from quorate.core.errors import Unavailable
 from quorate.core.tuples import maker
 from quorate.core.typed import V
 
@@ -31,6 +32,17 @@ class TokenIssuer(Protocol):
     """Creates session tokens."""
 
     def token(self, past: Past) -> bytes: ...
+
+
+class IssuedToken(NamedTuple):
+    """A session token from a host. It is empty if the host could not create one."""
+
+    made: bytes
+
+    def token(self, past: Past | None = None) -> bytes:
+        if not self.made:
+            raise Unavailable("no token was fetched yet: use `async with client.session()` first")
+        return self.made
 
 
 class Receipt(NamedTuple):

@@ -149,6 +149,9 @@ class KV:
             LeaseExpired: `lease` has ended.
             Unavailable: The cluster did not confirm the write. See the error's `outcome`.
         """
+        if call_context.get():
+            options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
+            return await resend(self.put, key, value, ttl=ttl, lease=lease, **options)
         check_text(key)
         encoded = comparable(codec.encode_value(value))
         is_plain = request_id is None and retry is None and ttl is None
@@ -158,9 +161,6 @@ class KV:
             index, term, answer = await self._group.propose(
                 commands.put(key, encoded, lease, self._ns), len(encoded) + len(key), timeout
             )
-        elif call_context.get():
-            options = WriteKeywords(timeout=timeout, request_id=request_id, retry=retry)
-            return await resend(self.put, key, value, ttl=ttl, lease=lease, **options)
         else:
             with write_in_flight():
                 index, term, answer = await self._write(
@@ -227,6 +227,7 @@ class KV:
             self._group.once.propose, scope, size_bytes=len(key) + value_bytes, intent=intent
         )
 
+    @resends_refusals
     async def delete(
         self,
         key: str,
@@ -260,6 +261,7 @@ class KV:
         results.raise_for(answer, f"delete {key!r}")
         return Deleted(term, index, answer[0], int(answer[1] > 0))
 
+    @resends_refusals
     async def delete_prefix(
         self,
         prefix: str,

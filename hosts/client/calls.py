@@ -19,6 +19,7 @@ from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.retry import Retry, backoff_s
 from quorate.core.value_checks import writable
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.activation.priority_mailbox import rank_in
 from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
@@ -56,8 +57,7 @@ from quorate.hosts.model.message import (
     WAIT_S,
     WAITING_BYTES_MAX,
 )
-from quorate.hosts.model.old_retries import OLD_RETRY, warn_of_old_retry
-from quorate.hosts.model.repeated_attempts import warn_if_repeated
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT
 from quorate.hosts.model.signatures import Signature, read_answer
 
 Call = tuple[str, str, Args, Named, "Named | None"]
@@ -73,11 +73,11 @@ class RemoteAsk:
         self.target, self.method = call[:2]
         self._options = call[4] or {}
         self.future: asyncio.Future[Any] | None = exchange.answer
-        self.degraded = False
+        self.flags = 0
         exchange.made = self._made
 
-    def _made(self, answer: tuple[Any, bool]) -> Any:
-        value, self.degraded = answer
+    def _made(self, answer: tuple[Any, int]) -> Any:
+        value, self.flags = answer
         return read_answer(self._signature, value)
 
     @property
@@ -130,6 +130,8 @@ class RemoteCalls:
             link.loop, link.rng, link.timeout_s, self.ask, proxy_interceptor, transport.release
         )
         self.named = self._retries.named
+        self.own_loop = link.own_loop
+        self.release = transport.release
         self._failures = transport.failures
         self._queues = TellQueues(
             transport,
@@ -184,8 +186,9 @@ class RemoteCalls:
         target, method, args, kwargs, options = call
         options, known = split_type_info(options, args, kwargs)
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
-        if work := travel.pop(OLD_RETRY, None):
-            warn_of_old_retry(work, method)
+        host = self._link.connection
+        if OWNER in travel and host and host.command_version < SAFE_DEFAULTS_VERSION:
+            travel = {key: travel[key] for key in travel.keys() - {OWNER, IMPLICIT, RECEIPT}}
         wait_s = travel.pop(WAIT_S, 0)
         if travel.pop(PATIENT, False):
             travel[PATIENT_OPTION] = int(1000 * min(max(0, wait_s), TIMEOUT_MAX_S))
@@ -234,6 +237,9 @@ class RemoteCalls:
         self._queues.send_ahead("", call[0], rank_in(call[4]))
         self._follow(self._send("agents.tell", call, TELL_KEPT_S, lasts=True)[0].answer)
 
+    async def store_tell(self, *call: *Call) -> None:
+        await self._send("agents.tell", call, self._link.timeout_s, lasts=True)[0].answer
+
     def _release(self, size_bytes: int) -> None:
         self._tell_bytes -= size_bytes
 
@@ -263,7 +269,6 @@ class RemoteCalls:
         sent: Named = {name: options[name] for name in SENT if name in options}
         sent[KNOWN] = ProxyTypeInfo(None, known.starts)
         if options["delivery"] == "exactly_once":
-            warn_if_repeated("exactly_once", options)
             made = f"{self._link.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         retry: Retry = options.get("retry") or RETRY

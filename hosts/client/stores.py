@@ -15,7 +15,7 @@ from quorate.consistency.replica.definitions import check_store_name
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.options import Defaults
-from quorate.consistency.store.receipts import Entry, NothingDeleted, Receipt
+from quorate.consistency.store.receipts import IssuedToken, Entry, NothingDeleted, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past, check_shape
@@ -37,17 +37,6 @@ from quorate.hosts.client.transport import RemoteTransport
 
 Send = Callable[[float, bytes | None], Awaitable[tuple[Any, bytes]]]
 """(seconds left, the session's token) -> (the answer, its next token)"""
-
-
-class IssuedToken(NamedTuple):
-    """A session token from a host. It is empty if the host could not create one."""
-
-    made: bytes
-
-    def token(self, past: Past | None = None) -> bytes:
-        if not self.made:
-            raise Unavailable("no token was fetched yet: use `async with client.session()` first")
-        return self.made
 
 
 def receipt_of(answer: list[Any]) -> Receipt:

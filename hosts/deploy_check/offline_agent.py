@@ -6,6 +6,7 @@ running cluster raises `NeedsCluster`, so a replay cannot change a cluster.
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, NoReturn, cast
@@ -147,7 +148,8 @@ class OfflineActivation:
             return None if found is None else found.methods.get(method)
 
         # A tell has no result, so the replay takes the same path without it.
-        present = {"method_of": method_of, "tell": _ignore, "interceptor": proxy_interceptor}
+        present: dict[str, Any] = {"method_of": method_of, "tell": _ignore, "interceptor": proxy_interceptor}
+        present["own_loop"] = SimpleNamespace(call=operator.call)
         calls = _Absent(self._refuse, "calls an agent", common_name=_given_name, **present)
         agents = _Agents(classes, calls, self._refuse)
         services = _Absent(self._refuse, "uses its host", agents=agents, method_of=method_of)

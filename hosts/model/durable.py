@@ -18,6 +18,7 @@ from quorate.core.group.fingerprints import CALLER, UNKNOWN_CALLER
 from quorate.core.retry import ErrorClasses, check_classes
 from quorate.core.typed import Reader
 from quorate.hosts.model.names import check_durable
+from quorate.hosts.model.repeated_attempts import IMPLICIT
 from quorate.hosts.model.turn import Turn, current_turn
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -113,6 +114,8 @@ class RunStarter(Protocol):
     ) -> str:
         """Start a run and return its ID. Repeating an ID refers to the same run."""
         ...
+
+    def has_failed(self, id_: str) -> bool: ...
 
 
 class _Services(Protocol):
@@ -214,6 +217,8 @@ def as_start(method: Callable[..., Any]) -> Callable[..., Coroutine[Any, Any, No
             asked = fitting_id(f"{agent.name}/{agent.life}/{asked}")
         if PROBE in options:
             raise RunStarted("the calling run starts this run as its child", run=PROBE + asked)
+        while IMPLICIT in options and services.runs.has_failed(asked):  # it was undone
+            asked = fitting_id(f"{asked}+")
         name = services.common_name(agent.name, method.__name__)
         caller = options.get(CALLER, UNKNOWN_CALLER)
         id_ = await services.runs.begin(agent.name, name, args, kwargs, asked, caller=caller)

@@ -4,7 +4,7 @@ Envelopes from peers are validated here before use, and a malformed one raises `
 values are embedded as bytes, so they are encoded and decoded only once.
 
     ASK, TELL  the fields of `MessageEnvelope`
-    REPLY      [kind, id, body, degraded]            ERROR     [kind, id, error parts]
+    REPLY      [kind, id, body, flags]               ERROR     [kind, id, error parts]
     MOVED      [kind, id, host, epoch]               RETURNED  [kind, host, epoch, envelope]
     FLUSH      [kind, token, target, origin, hops, epoch]
     OPEN       [kind, target, origin, hops, epoch, upto]

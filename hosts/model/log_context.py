@@ -18,7 +18,6 @@ from quorate.core.acting_instance import acting_instance
 from quorate.core.background_calls import call_context
 from quorate.core.group.fingerprints import Attempt, current_attempt
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.old_retries import old_retry
 
 _acting: ContextVar[tuple[str, str]] = ContextVar("quorate_acting", default=("", ""))
 """The (agent, host) whose code is running, in a turn or outside one."""
@@ -29,7 +28,6 @@ def belong_to(activation: Any) -> None:
     tracing.clear()
     if request_id.get():
         request_id.set("")
-        old_retry.set("")
     if call_context.get():
         call_context.set(None)
     if current_attempt.get():

@@ -26,6 +26,9 @@ then has as long again to finish."""
 WAIT_S: Final = "wait_s"
 """The option of every background ask: for how many seconds its deadline may be extended while it
 waits for a busy agent."""
+DEGRADED: Final = True
+HAS_EFFECT: Final = 2
+"""The flags of a reply. Only an ask with an `OWNER` gets the second, so others see a bool."""
 HELD: Final = "held"
 """The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
 because it arrives in a burst that its sender did not cause."""
@@ -60,7 +63,7 @@ class Origin(Protocol):
 
     @property
     def host(self) -> str: ...
-    def answer(self, id_: int, ok: bool, value: object, degraded: bool) -> None: ...
+    def answer(self, id_: int, ok: bool, value: object, flags: int) -> None: ...
 
 
 Work = Callable[[Any], Awaitable[object]]
@@ -79,8 +82,8 @@ class Message:
         "came_at",
         "chain",
         "deadline",
-        "degraded",
         "ended",
+        "flags",
         "future",
         "hops",
         "id",
@@ -146,7 +149,7 @@ class Message:
         self.hops = 0
         self.times_back = 0
         """How often it was returned unhandled."""
-        self.degraded = False
+        self.flags: int = False
         self.ended = False
         self.shared_turn: Any = None
         """The shared `Turn` that is handling it, if any."""
@@ -178,7 +181,7 @@ class Message:
                 else:
                     future.set_exception(value)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
         elif self.origin is not None and self.kind == "ask":
-            self.origin.answer(self.id, ok, value, self.degraded)
+            self.origin.answer(self.id, ok, value, self.flags)
         if self.on_end is not None:
             self.on_end(None if ok else value)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
 

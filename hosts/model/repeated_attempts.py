@@ -1,40 +1,260 @@
-"""Warns of calls that take effect again because their caller runs again.
+"""Makes the calls of a handler or a step take effect once across its attempts.
 
-The handler of a job or a consumer group has no commit and no journal, so each attempt sends again,
-even with `delivery="exactly_once"`. Each replay of a run's body repeats its plain calls.
+An attempt may take another path than the last one, so a call is identified by its content, and by
+the number of equal calls that had an effect before it in the same attempt. The agent stores the
+result of an ask under that ID. Any other call leaves a receipt. Both name their *owner*, the job,
+message or run, and are kept until it is done: see `agents/state/deduplication.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextvars import ContextVar
-from typing import Any, Final
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from contextvars import Token
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
-from quorate.core.acting_instance import acting_instance
-from quorate.core.usage_warnings import warn_once
+from quorate.core import codec
+from quorate.core.background_calls import resend, until_answered
+from quorate.core.errors import QuorateError, RunStarted, UsageError
+from quorate.core.fence import unfenced
+from quorate.core.group.fingerprints import (
+    UNKNOWN_CALLER,
+    Attempt,
+    attempting,
+    current_attempt,
+)
+from quorate.core.group.namespaces import RECEIPTS
+from quorate.core.machine import commands
+from quorate.core.machine.machine import Machine
+from quorate.core.tasks import start_task
+from quorate.core.value_checks import are_simple
+from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.model.message import HAS_EFFECT
+from quorate.hosts.model.turn import current_turn
+from quorate.hosts.model.write_results import pack, unpack
 
-repeated_handler: Final = ContextVar("quorate_repeated_handler", default="")
-"""The queue or topic of the running handler, if an earlier attempt has failed."""
-REPLAYED: Final = "replayed"
-"""The option of an ask that a replay repeats. Only its agent knows whether it writes anything."""
+if TYPE_CHECKING:
+    from quorate.core.group.transport import GroupTransport
+
+OWNER: Final = "owner"
+"""The option of a call that names the work which may repeat it: its kind and key, NUL-separated."""
+IMPLICIT: Final = "implicit"
+"""The option of an ask whose request ID was derived. Its result is stored only if it had an effect.
+"""
+RECEIPT: Final = "receipt"
+"""The option of a tell that holds the key of its receipt."""
+RELEASE_AFTER_S: Final = 15.0
+"""How long a request ID outlasts its receipt, in case an earlier attempt's copy is on its way."""
+
+Options = dict[str, Any]
+Effect = Callable[[str], Awaitable[Any]]
+"""Makes a call under the given request ID."""
 
 
-def warn_of_replay(what: str, remedy: str = 'delivery="exactly_once"') -> None:
-    """Warn that a replayed body has repeated `what`, such as "a tell of 'send'"."""
-    warn_once(
-        (REPLAYED, what),
-        f"the body of a run has repeated {what}, because it is replayed after each long wait, move "
-        f"or restart: use {remedy}",
-    )
+class _Ask(Protocol):
+    @property
+    def flags(self) -> int: ...
 
 
-def warn_if_repeated(delivery: str | None, options: Mapping[str, Any]) -> None:
-    """Warn if a repeated handler makes an `exactly_once` call without a request ID."""
-    source = delivery == "exactly_once" and repeated_handler.get()
-    # An agent's task can inherit the context of the handler that started it.
-    if source and not options.get("request_id") and acting_instance.get() is None:
-        warn_once(
-            ("exactly_once", source),
-            f'a retried handler of {source} uses delivery="exactly_once" without request_id=, so '
-            "each attempt takes effect. Pass a request_id that derives from the job or the message",
+def arguments_digest(args: tuple[Any, ...], kwargs: Mapping[str, Any], method: str) -> str:
+    """Return a text that equal arguments have in every process. Raises `UsageError`."""
+    if not kwargs and are_simple(args):
+        return repr(args)
+    return blake2b(codec.canonical(encode_call(args, dict(kwargs), method))).hexdigest()
+
+
+def repeated_work(options: Mapping[str, Any] | None = None) -> RepeatedWork | None:
+    """Return the attempt that makes a call, unless the call's options name a weaker delivery."""
+    work = current_attempt.get()
+    if not isinstance(work, RepeatedWork) or not work.is_current():
+        return None
+    return None if options and options.get("delivery") not in (None, "exactly_once") else work
+
+
+class RepeatedWork(Attempt):
+    """One attempt. Within its `with` block, it is the `current_attempt`.
+
+    Args:
+        owner: See `OWNER`.
+        part: Tells apart the pieces of work with that owner, such as the steps of a run.
+    """
+
+    has_effect = False
+    """Whether one of its calls has had an effect, in this attempt or an earlier one."""
+    is_over = False
+    """Its calls are then ordinary ones. So are all calls during a rolling upgrade."""
+    _token: Token[Attempt | None]
+
+    def __init__(self, owner: str, part: object) -> None:
+        super().__init__(owner, part)
+        self.owner = owner
+        self.storing: list[asyncio.Task[None]] = []
+        """The tells that may not be stored yet."""
+        self._turn = current_turn.get()
+        self._counts: dict[str, int] = {}
+
+    def __enter__(self) -> Self:
+        self._token = current_attempt.set(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.is_over = True
+        with suppress(ValueError):  # the coroutine is being closed from another context
+            current_attempt.reset(self._token)
+
+    def is_current(self) -> bool:
+        """Return False in a task that has outlived the attempt, or belongs to another turn."""
+        return not self.is_over and current_turn.get() is self._turn
+
+    def leaves_to_turn(self) -> bool:
+        """Return whether a turn decides about the tell, put or publish that is being made."""
+        is_in_turn = self._turn is not None and not self._turn.closed
+        self.has_effect |= is_in_turn
+        return is_in_turn
+
+    def retry_id(self) -> str:
+        """Return the request ID with which to retry a failed job of an earlier attempt, or ""."""
+        return self.identify().hex()
+
+    def _claim(self, recipient: str, content: str) -> str:
+        text = f"{self._work}{recipient}\0{content}".encode(errors="surrogatepass")
+        stem = blake2b(text, digest_size=12).hexdigest()
+        count = self._counts[stem] = self._counts.get(stem, 0) + 1
+        return f"{stem}-{count}"
+
+    def _unclaim(self, id_: str) -> None:
+        """Let the next equal call have the ID of one without effect, as when a handler polls."""
+        stem, _, number = id_.rpartition("-")
+        if str(self._counts.get(stem)) == number and (count := self._counts.pop(stem) - 1):
+            self._counts[stem] = count
+
+    # --- asks -------------------------------------------------------------------------------------
+
+    def begin_ask(
+        self, agent: str, method: str, args: tuple[Any, ...], kwargs: Options, options: Options
+    ) -> Options:
+        """Return the options with which to send an ask."""
+        if "request_id" in options:
+            return {**options, OWNER: self.owner}
+        id_ = self._claim(f"ask {method} {agent}", arguments_digest(args, kwargs, method))
+        return {**options, OWNER: self.owner, IMPLICIT: 1, "request_id": id_}
+
+    async def follow_ask(self, options: Options, answer: Awaitable[Any], ask: _Ask) -> Any:
+        """Return the answer to an ask that has these options, and note whether it had an effect."""
+        has_effect = True
+        try:
+            value = await answer
+            has_effect = bool(ask.flags & HAS_EFFECT)
+            return value
+        except Exception as error:
+            has_effect = isinstance(error, RunStarted)
+            raise
+        finally:
+            self.has_effect |= has_effect
+            if not has_effect:
+                self._unclaim(options["request_id"])
+
+    # --- tells ------------------------------------------------------------------------------------
+
+    def tell(self, recipient: str, content: str, store: Effect) -> None:
+        """Start to store a tell. `store` gets the key of its receipt."""
+        self._store(self._claim(recipient, content), store)
+
+    def _store(self, id_: str, store: Effect) -> None:
+        async def repeat() -> None:
+            await unfenced(until_answered)(lambda: store(id_))
+
+        def forget(task: asyncio.Task[None]) -> None:
+            if task.cancelled() or task.exception() is None:
+                self.storing.remove(task)
+
+        self.storing.append(task := start_task(asyncio.get_running_loop(), repeat()))
+        task.add_done_callback(forget)
+
+    async def wait_stored(self) -> None:
+        """Wait until the tells so far are stored, and raise the error of one that cannot be."""
+        for task in list(self.storing):
+            if (loop := task.get_loop()) is not asyncio.get_running_loop():  # a sync client's
+                await asyncio.wrap_future(
+                    asyncio.run_coroutine_threadsafe(asyncio.wait([task]), loop)
+                )
+            elif not task.done():
+                await asyncio.wait([task])
+            task.result()
+
+    # --- puts and publishes -----------------------------------------------------------------------
+
+    async def once(
+        self, transport: GroupTransport, recipient: str, content: str, effect: Effect
+    ) -> Any:
+        """Make a call, unless an earlier attempt has, and return its first result."""
+        id_ = self._claim(recipient, content)
+        try:
+            return await self._with_receipt(transport, id_, effect)
+        except Exception:
+            self._unclaim(id_)
+            raise
+
+    async def _with_receipt(self, transport: GroupTransport, id_: str, effect: Effect) -> Any:
+        """The call's request ID covers the time between its effect and the receipt."""
+        with suppress(UsageError):  # another cluster, of the previous release
+            if row := await transport.read("local", None, Machine.kv_get, id_, RECEIPTS):
+                return unpack(codec.decode_value(row.value)[1])
+        result = await tracked(transport, id_, effect)
+        with suppress(QuorateError):
+            data = codec.encode_value([self.owner, pack(result)])
+            await unfenced(transport.propose)(commands.put(id_, data, ns=RECEIPTS), len(data), None)
+            release_soon(transport, id_)
+        return result
+
+    def call_as(self, options: Mapping[str, Any]) -> Attempt:
+        """Return the attempt that makes a call itself. Only the program's own ID can be reused."""
+        return Attempt(caller=self.identify() if options.get("request_id") else UNKNOWN_CALLER)
+
+    def intercept(
+        self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
+    ) -> Awaitable[Any] | None:
+        """Publish once. A weak publish could be lost after its receipt, so it gets none."""
+        if getattr(call, "__name__", "") != "publish" or repeated_work() is None:
+            return None
+        if self.leaves_to_turn() or options.get("consistency") not in (None, "strong"):
+            return None
+        topic, values = handle_of(call, args)
+        transport = getattr(topic, "_transport", None) or topic._group
+        named = {name: options[name] for name in ("subject", "value") if name in options}
+        content = options.get("request_id") or arguments_digest(values, named, "publish")
+        return self.once(
+            transport, f"publish {topic.name}", content, self._effect(call, args, options)
         )
+
+    def _effect(self, call: Callable[..., Any], args: tuple[Any, ...], options: Options) -> Effect:
+        async def effect(id_: str) -> Any:
+            with attempting(self.call_as(options)):
+                named = {**options, "request_id": options.get("request_id") or id_}
+                return await resend(call, *args, **named)
+
+        return effect
+
+
+def handle_of(call: Callable[..., Any], args: tuple[Any, ...]) -> tuple[Any, tuple[Any, ...]]:
+    """Return the object of a bound or unbound method's call, and the other arguments."""
+    handle = getattr(call, "__self__", None)
+    return (args[0], args[1:]) if handle is None else (handle, args)
+
+
+async def tracked(transport: GroupTransport, id_: str, effect: Effect) -> Any:
+    """Make a call whose request ID can be released. A refusal is not kept for the next attempt."""
+    transport.once.tracker.track(id_, is_remote=True)
+    try:
+        return await effect(id_)
+    except QuorateError as error:
+        if error.outcome == "not_applied":
+            transport.once.tracker.release([id_])
+        raise
+
+
+def release_soon(transport: GroupTransport, id_: str) -> None:
+    """Free the records of a request ID whose result is stored elsewhere."""
+    transport.scheduler.call_later(RELEASE_AFTER_S, lambda: transport.once.tracker.release([id_]))

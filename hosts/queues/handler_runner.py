@@ -18,7 +18,7 @@ from quorate.core.acting_instance import acting_instance
 from quorate.core.background_calls import begin_background
 from quorate.core.error_logging import Cause
 from quorate.core.errors import JobLost, NotFound, QuorateError, StorageFull, Timeout, UsageError
-from quorate.core.group.fingerprints import Attempt, current_attempt
+from quorate.core.group.fingerprints import current_attempt
 from quorate.core.group.large_values import Collected
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
@@ -28,8 +28,7 @@ from quorate.core.tasks import resolve, start_task
 from quorate.core.typed.details import unmarked
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.old_retries import old_retry
-from quorate.hosts.model.repeated_attempts import repeated_handler
+from quorate.hosts.model.repeated_attempts import RepeatedWork
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
@@ -352,20 +351,24 @@ class Worker:
     async def _call(self, attempt: _Attempt, value: Any) -> Any:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
-        current_attempt.set(Attempt(self._ref.name, job.id, job.stage))
-        if job.errors:
-            repeated_handler.set(f"queue {self._ref.name!r}")
-        if "is_old_retry" in job._view:  # pyright: ignore[reportPrivateUsage]
-            old_retry.set(f"a job of queue {self._ref.name!r}")
+        put_us = job._view.get("put_us")  # pyright: ignore[reportPrivateUsage]
+        work = RepeatedWork(f"job\0{self._ref.name}\0{job.id}\0{put_us}", job.stage)
+        work.is_over = put_us is None
+        current_attempt.set(work)
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
         begin_background(self._ref.transport.rng, timeout_s)
         try:
             is_traced = job.carried or tracing.in_use()
             with tracing.resumed(job.carried, f"job {self._ref.name}") if is_traced else _UNTRACED:
                 if timeout_s is None:
-                    return await call_function(fn, value)
-                return await _call_within(timeout_s, fn, value)
+                    result = await call_function(fn, value)
+                else:
+                    result = await _call_within(timeout_s, fn, value)
+            if work.storing:
+                await work.wait_stored()
+            return result
         finally:
+            work.is_over = True
             attempt.end()
 
     def _renew_due(self, now: float) -> None:

@@ -37,7 +37,7 @@ from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, 
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.pagination import PageBudget
-from quorate.hosts.model.old_retries import REQUEST_ID_KEPT_MS
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.waits import Waits
@@ -382,11 +382,8 @@ class Jobs:
         }
         if row.key:
             view["key"] = row.key
-        if (
-            row.status != "done"
-            and 0 < row.since_ms < self._group.time.now_ms() - REQUEST_ID_KEPT_MS
-        ):
-            view["is_old_retry"] = True
+        if row.status == "running" and self._group.machine.command_version >= SAFE_DEFAULTS_VERSION:
+            view["put_us"] = row.at_us
         if row.deaths:
             is_suspect = row.is_suspect(self._group.machine.jobs.rules(queue).of_stage(row.stage))
             view.update(deaths=row.deaths, is_suspect=is_suspect, revision=row.revision)

@@ -8,6 +8,8 @@ leader sends it for whatever remains. A job stays in the outbox while its queue 
 from __future__ import annotations
 
 import asyncio
+import types
+from collections.abc import Mapping
 import heapq
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
@@ -28,6 +30,8 @@ from quorate.hosts.agents.messaging.options import DELIVERIES
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
 from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
 from quorate.hosts.model.leader_task import LeaderTask
+from quorate.core.group.fingerprints import attempting
+from quorate.hosts.model.repeated_attempts import repeated_work
 from quorate.hosts.model.turn import PendingCommit, Turn, current_turn
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
@@ -62,47 +66,85 @@ def committing_turn(delivery: str | None, jobs: Jobs) -> Turn | None:
     return turn
 
 
-async def put_in_run(
-    queue: str,
-    values: Sequence[bytes],
+async def put_once(
+    ref: QueueRef,
+    values: Mapping[str, bytes],
     options: PutOptions,
+    delivery: str | None,
     change: WriteKeywords,
-    put: Callable[[WriteKeywords], Awaitable[object]],
-) -> tuple[str, bool] | None:
-    """Call `put` once for all executions of the running body or step.
+    put: Callable[[WriteKeywords], Awaitable[Any]],
+) -> list[Job[Any]]:
+    """Call `put` once for all attempts of the running handler, step or body.
+
+    Args:
+        ref: The queue.
+        values: The encoded values, by what follows the request ID in the IDs of their jobs.
+        options: The options of the jobs.
+        delivery: What the caller has named.
+        change: The caller's keywords.
+        put: Puts the jobs with such keywords.
 
     Returns:
-        The request ID of the put, and whether it was made before the run's last `retry()`. None if
-        nothing was done because the caller is not in a run.
+        The jobs, or none if the caller must put them as usual.
     """
     scope, asked_id = current_scope(), change.get("request_id")
-    if scope is None or not scope.records("put"):
-        return None
-    content = content_of(f"queue {queue!r}", [options.key, asked_id], *values)
-    name = scope.name("put", content)
-    id_ = await scope.put(name, content, change, put)
-    return id_, scope.children is not None and scope.children.precedes_retry(name)
+    work, stored = repeated_work({"delivery": delivery}), list[Job[Any]]()
+    if delivery == "exactly_once" and scope is not None and scope.records("put"):
+        content = content_of(f"queue {ref.name!r}", [options.key, asked_id], *values.values())
+        name = scope.name("put", content)
+        id_, children = await scope.put(name, content, change, put), scope.children
+        is_earlier = children is not None and children.precedes_retry(name)
+        retry_id = children.journal.run.retry_id if children and is_earlier else ""
+        work = None
+    elif values and work is not None and not work.leaves_to_turn():
+        caller = work.call_as(change)
+
+        async def effect(derived_id: str) -> str:
+            with attempting(caller):
+                made = await put({**change, "request_id": asked_id or derived_id})
+            stored.extend([made] if "" in values else made)
+            return asked_id or derived_id
+
+        content = asked_id or content_of("", [options.key], *map(codec.canonical, values.values()))
+        id_ = await work.once(ref.transport, f"put into {ref.name}", content, effect)
+        retry_id = "" if stored else work.retry_id()
+    else:
+        return []
+    views = [job._view for job in stored] or [  # pyright: ignore[reportPrivateUsage]
+        {"id": id_ + suffix, "data": data, "key": options.key} for suffix, data in values.items()
+    ]
+    return [RecordedJob(ref, view, retry_id, is_implicit=work is not None) for view in views]
 
 
-class RunJob(Job[T]):
-    """A job that a run has put once. A body that awaits it records the result.
+class RecordedJob(Job[T]):
+    """A job that was put once. Its result is recorded, because its queue keeps it only for a while.
 
-    If the job has failed before the run's last `retry()`, awaiting it retries it once.
+    With `retry_id`, an earlier attempt has put it. Awaiting it then retries it if it has failed.
     """
 
-    def __init__(self, home: QueueRef, shown: View, precedes_retry: bool) -> None:
+    def __init__(self, home: QueueRef, shown: View, retry_id: str, *, is_implicit: bool) -> None:
         super().__init__(home, shown)
-        self._precedes_retry = precedes_retry
+        self._retry_id = retry_id
+        self._is_implicit = is_implicit
 
     def __await__(self) -> Generator[Any, None, Any]:
-        if isinstance(scope := current_scope(), BodyScope):
-            return (yield from scope.job_result(self.id, lambda: self).__await__())
-        if scope is not None and self._precedes_retry:
-            run = scope.children.journal.run
-            retry = partial(self.retry, request_id=f"run {run.at_ms} retry {run.retries}")
-            with suppress(Refused):  # it has not failed
-                yield from until_answered(retry).__await__()
+        scope, work = current_scope(), repeated_work()
+        if self._is_implicit and work is not None:
+            what = f"result from {self._ref.name}"
+            return work.once(self._ref.transport, what, self.id, self._result).__await__()
+        if isinstance(scope, BodyScope):
+            return scope.job_result(self.id, self._result).__await__()
+        return self._result().__await__()
+
+    @types.coroutine
+    def _wait(self) -> Generator[Any, None, Any]:
         return (yield from super().__await__())
+
+    async def _result(self, _: str = "") -> Any:
+        if self._retry_id:
+            with suppress(Refused):  # it has not failed
+                await until_answered(partial(self.retry, request_id=self._retry_id))
+        return await self._wait()
 
 
 class JobOutbox(LeaderTask):

@@ -26,7 +26,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.fence import current_fence, refuse_if_lost, write_in_flight
-from quorate.core.group.fingerprints import FINGERPRINT, is_reused, reuse_error
+from quorate.core.group.fingerprints import current_attempt, FINGERPRINT, is_reused, reuse_error
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
@@ -35,18 +35,15 @@ from quorate.core.pagination import PAGE_ROWS, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
 from quorate.hosts.agents.activation.activation import activation_of
-from quorate.hosts.agents.runs.call_scopes import is_replaying
 from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.hooks import Delivery
-from quorate.hosts.model.repeated_attempts import warn_if_repeated, warn_of_replay
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.outbox import (
     JobOutbox,
-    RunJob,
     committing_turn,
-    put_in_run,
+    put_once,
     uncommitted_job,
 )
 from quorate.hosts.queues.request_retries import with_retries
@@ -212,12 +209,10 @@ class Queue(Generic[V]):
         put = partial(self._put, data, options)
         if current_fence.get() is not None:
             put = partial(self._fenced, put)
-        if delivery:
-            warn_if_repeated(delivery, change)
-        if delivery == "exactly_once" and (
-            sent := await put_in_run(self.name, [data], options, change, put)
+        if current_attempt.get() and (
+            jobs := await put_once(self._ref, {"": data}, options, delivery, change, put)
         ):
-            return RunJob(self._ref, {"id": sent[0], "data": data, "key": key}, sent[1])
+            return jobs[0]
         return await put(change)
 
     async def _fenced(
@@ -230,10 +225,8 @@ class Queue(Generic[V]):
             return await put(change)
 
     async def _put(self, data: bytes, options: PutOptions, change: WriteKeywords) -> Job[V]:
-        is_repeat = False
         if acting_instance.get():
             refuse_if_replaced()
-            is_repeat = is_replaying()
         if change:
             options = self._with_fingerprint([data], options, change)
         id_ = change["request_id"] = self._id(change.get("request_id"))
@@ -244,8 +237,6 @@ class Queue(Generic[V]):
                 left_s = await self._declare_rules(left_s)
             if known := await self._jobs.put(left_s, self.name, id_, stored, options):
                 return await self._stored_job(known, options, left_s)
-            if is_repeat:  # also with a request ID, if the first job has expired
-                warn_of_replay(f"a put into queue {self.name!r}")
             return Job(self._ref, {"id": id_, "data": data, "key": options.key})
 
         if call_context.get() or change.keys() - {"timeout", "request_id"}:
@@ -321,21 +312,12 @@ class Queue(Generic[V]):
             raise UsageError("put_many() takes a list of values; use put() for a single value")
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         data = [self._encoded(value) for value in values]
+        by_suffix = {f":{at}": encoded for at, encoded in enumerate(data)}
         if (turn := committing_turn(delivery, self._jobs)) is not None:
-            by_suffix = {f":{at}": encoded for at, encoded in enumerate(data)}
             return await self._put_with(turn, by_suffix, options, delivery, change)
         put = partial(self._fenced, partial(self._put_many, data, options))
-        if delivery:
-            warn_if_repeated(delivery, change)
-        if delivery == "exactly_once" and (
-            sent := await put_in_run(self.name, data, options, change, put)
-        ):
-            id_, is_earlier = sent
-            return [
-                RunJob(self._ref, {"id": f"{id_}:{at}", "data": encoded, "key": key}, is_earlier)
-                for at, encoded in enumerate(data)
-            ]
-        return await put(change)
+        jobs = await put_once(self._ref, by_suffix, options, delivery, change, put)
+        return jobs or await put(change)
 
     async def _put_many(
         self, values: list[bytes], options: PutOptions, change: WriteKeywords
@@ -365,8 +347,6 @@ class Queue(Generic[V]):
                 if any(is_reused(job.get("carried"), options.carried) for job in existing):
                     raise reuse_error(f"queue {self.name!r}", named)
                 known.update((job["id"], job) for job in existing)
-                if count > len(existing) and is_replaying():
-                    warn_of_replay(f"a put into queue {self.name!r}")
                 added += count
                 unsent[0] = chunk[count:]
                 if unsent[0]:

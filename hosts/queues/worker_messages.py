@@ -18,7 +18,8 @@ View = dict[str, Any]
 """id, status, stage, token, failures, errors, carried, and `data`: the encoded value or result,
 or the reference to a large one.
 It also has the key, if any, and `on` and `tries` of its `QueueRules`. A job whose worker has died
-before also has deaths, is_suspect and revision."""
+before also has deaths, is_suspect and revision. `put_us` tells a running job from others with its
+ID, in a group that keeps receipts."""
 Report = tuple[str, int, Verb, Any]
 """The job's ID, its token, the verb, and what comes with the verb."""
 Turn = int | list[View]

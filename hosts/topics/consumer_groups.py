@@ -22,6 +22,7 @@ from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.model.crashes import has_survived
 from quorate.hosts.model.departure import Phase
 from quorate.hosts.topics import attempts, dead_letters, rows
@@ -148,7 +149,7 @@ class GroupConsumer(Consumers):
             self._passed, self._waiter = max(self._passed, self._waiter.end()), None
 
     def _claim_key(self, position: int) -> str:
-        return rows.key_of(rows.CLAIM, self._id, f"{position:016x}")
+        return rows.key_of(rows.CLAIM, self.claim_of(position))
 
     def _at(self, position: int) -> Command:
         return rows.put(self._key, [self._name, self._pattern.text, position])
@@ -386,8 +387,10 @@ class GroupConsumer(Consumers):
     def _take(self, claim: Claim, row: Row | None, plan: Round) -> Command:
         """Return the write that claims a message. The attempt counts if a member waits for it."""
         count = claim.attempts + (len(plan.taken) < len(self.asking))
-        if claim.attempts:
-            self.repeated.append(claim.position)
+        machine = self.background.group.machine
+        group_row = machine.kv_get(self._key, rows.NAMESPACE)
+        if row and group_row and machine.command_version >= SAFE_DEFAULTS_VERSION:
+            row = row._replace(group_revision=group_row.create_revision)
         plan.taken.append((claim.position, row))
         plan.taken_bytes += len(row.value) if row else 0
         return self._put(claim._replace(lease=self._lease, attempts=count, due_ms=0))

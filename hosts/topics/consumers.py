@@ -27,7 +27,6 @@ from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row
 
-REPEATED_MESSAGES_MAX: Final = 128
 ALONE_S: Final = 5.0
 """The longest time for which one message keeps its group in this process from running others."""
 SUSPECT_S: Final = 60.0
@@ -95,8 +94,6 @@ class Consumers(ABC):
         self.failed: dict[int, FailedAttempt] = {}
         self.finished: dict[int, None] = {}
         """Like `failed`, these are not committed yet."""
-        self.repeated = deque[int](maxlen=REPEATED_MESSAGES_MAX)
-        """The latest positions at which this process knows of an earlier attempt."""
         self._prefetched = deque[Taken]()
         self._batch_timer: Timer | None = None
         self._batch_until = 0.0
@@ -121,6 +118,10 @@ class Consumers(ABC):
     @abstractmethod
     def check_soon(self) -> None:
         """Start a round, because a member has asked for a message or has reported on one."""
+
+    def claim_of(self, position: int) -> str:
+        """Return the key of a message's claim and of its dead letter, without their kind."""
+        return rows.key_of(self._id, f"{position:016x}")
 
     def on_released(self, position: int) -> None:
         """Start a round, because a member no longer holds this message."""

@@ -15,10 +15,9 @@ from quorate.core.background_calls import begin_background, end_background
 from quorate.core.clock import NO_TIMER
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
-from quorate.core.group.fingerprints import Attempt, current_attempt
 from quorate.core.retry import Retry
 from quorate.core.tasks import start_task
-from quorate.hosts.model.repeated_attempts import repeated_handler
+from quorate.hosts.model.repeated_attempts import RepeatedWork
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
@@ -32,14 +31,15 @@ ONE_READER = "only one task can read a watch with a group: create a watch for ea
 Handle = Callable[[Row], Awaitable[object]]
 
 
-async def _call(handle: Handle, row: Row, is_repeated: bool) -> BaseException | None:
+async def _call(handle: Handle, row: Row, claim: str) -> BaseException | None:
     """Run a handler. Return an error that is not an `Exception`, such as `GeneratorExit`."""
     acting_instance.set(None)  # a message is fenced by its claim, whoever started the worker
-    current_attempt.set(Attempt(row.topic, row.id))
-    if is_repeated:
-        repeated_handler.set(f"topic {row.topic!r}")
     try:
-        await handle(row)
+        with RepeatedWork(f"message\0{claim}", (row.id, row.group_revision)) as work:
+            work.is_over = not row.group_revision
+            await handle(row)
+            if work.storing:
+                await work.wait_stored()
     except (Exception, asyncio.CancelledError, KeyboardInterrupt, SystemExit):
         raise
     except BaseException as error:
@@ -158,7 +158,7 @@ class Member:
                 async with limit:
                     # In its own task: a failed task group leaves its task marked as cancelling.
                     token = begin_background(self._transport.rng, self.timeout_s)
-                    call = _call(handle, row, self._position in self._share.repeated)
+                    call = _call(handle, row, self._share.claim_of(self._position))
                     self._handler = start_task(asyncio.get_running_loop(), call)
                     end_background(token)
                     failure = await self._handler
@@ -205,7 +205,6 @@ class Member:
         if held is None or share.held.pop(self._position, None) is None:
             return
         if cause is not None and isinstance(held, Row):
-            share.repeated.append(self._position)
             share.failed[self._position] = FailedAttempt(cause, self.retry, held)
             what = f"message {held.id} of topic {held.topic!r}"
             share.process.transport.failures.attempt_failed(what, cause)

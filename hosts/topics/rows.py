@@ -91,6 +91,8 @@ class Row(NamedTuple):
     """Its number in its strand, if it was published without the group: see `unsequenced.py`."""
     cluster_ms: int = 0
     """When it was published, in cluster time. An old row has only `at_ms`."""
+    group_revision: int = 0
+    """Set for a member: when its consumer group was created. A new group repeats every call."""
 
     @property
     def subjects(self) -> list[str]:

@@ -22,8 +22,6 @@ from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry, retry_of
-from quorate.hosts.agents.runs.call_scopes import is_replaying
-from quorate.hosts.model.repeated_attempts import warn_of_replay
 from quorate.hosts.model.topic_messages import Message, check_word
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
@@ -121,8 +119,6 @@ class Topic(Generic[T]):
             return await resend(self.publish, subject, value, **update)
         if acting_instance.get():
             refuse_if_replaced()
-            if is_replaying() and not update.get("request_id"):
-                warn_of_replay(f"a publish on topic {self.name!r}", "a step")
         if self.name == rows.OWN_TOPIC:
             raise UsageError(
                 f"the topic {self.name!r} is reserved for the cluster's own events: publish on "

@@ -30,6 +30,7 @@ from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import FOLLOWS, PATIENT, WAIT_S
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT
 from quorate.hosts.model.signatures import PASS_THROUGH
 
 METHOD_CHARS_MAX: Final = 256
@@ -40,8 +41,9 @@ OPTIONS: Final = {
         for name in ("consistency", "priority", "request_id", "on_cancel", "min_version")
     },
     **dict.fromkeys(("timeout", "kept_s", "method_s"), CHECKS["timeout"]),
-    **dict.fromkeys(("after", STREAM, GUARANTEED, FOLLOWS), CHECKS["after"]),
-    RESENT: CHECKS["request_id"],
+    **dict.fromkeys(("after", STREAM, GUARANTEED, FOLLOWS, IMPLICIT), CHECKS["after"]),
+    **dict.fromkeys((RESENT, RECEIPT), CHECKS["request_id"]),
+    OWNER: str,
 }
 """Validators for the options of one attempt. `method_s` is the method's declared duration."""
 
@@ -91,7 +93,7 @@ def opened(
         raise kind(f"a message cannot have these options: {given!r:.200}") from error
     for key in options.keys() & ("timeout", "kept_s", "method_s"):
         options[key] = min(options[key], SECONDS_MAX)
-    if "request_id" in options:
+    if "request_id" in options and IMPLICIT not in options:
         options[fingerprints.CALLER] = fingerprints.caller()
     known = options[KNOWN] = ProxyTypeInfo(PASS_THROUGH, None, options.pop("method_s", None))
     if words is not None:
@@ -106,7 +108,7 @@ def opened(
     return check_name(name), method, *decode_call(body), options
 
 
-async def ask(call: Call, message: Message) -> tuple[Any, bool]:
+async def ask(call: Call, message: Message) -> tuple[Any, int]:
     name, method, args, kwargs, options = opened(call, message)
     if (wait_ms := options.pop(PATIENT_OPTION, None)) is not None:
         options[PATIENT] = True
@@ -121,13 +123,16 @@ async def ask(call: Call, message: Message) -> tuple[Any, bool]:
         await asyncio.wait([answer])
     except asyncio.CancelledError:
         sent.cancel()  # The client still receives the cancelled turn's outcome.
-    return await answer, sent.degraded
+    return await answer, sent.flags
 
 
 async def tell(call: Call, message: Message) -> None:
     name, method, args, kwargs, options = opened(call, message)
     options.pop(STREAM, None)
     parts = call.host.runtime.agents.parts
+    if OWNER in options and RECEIPT in options:
+        await parts.calls.store_tell(name, method, args, kwargs, options)
+        return
     try:
         parts.calls.tell(name, method, args, kwargs, options)
     except MailboxFull as error:  # the client's `tell` has already returned

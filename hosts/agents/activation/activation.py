@@ -49,7 +49,7 @@ from quorate.hosts.model.lifecycle import (
     Status,
     next_status,
 )
-from quorate.hosts.model.message import Message, Sender, Work
+from quorate.hosts.model.message import DEGRADED, Message, Sender, Work
 from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import COMMITTED, COMMITTING, Turn, current_turn
 from quorate.hosts.user_code.failures import text_of
@@ -470,7 +470,7 @@ class Activation:
         if message.options is not None:
             self.host.handled_tells.on_ended(message, ok, value)
         if self.degraded:
-            message.degraded = True
+            message.flags |= DEGRADED
         if not ok:
             if message.kind == "tell":  # no caller receives the error
                 assert isinstance(value, BaseException)

@@ -30,9 +30,8 @@ from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status
 from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.message import MIN_VERSION, NO_ARGUMENTS, Message
-from quorate.hosts.model.old_retries import OLD_RETRY, warn_of_old_retry
-from quorate.hosts.model.repeated_attempts import REPLAYED, warn_of_replay
+from quorate.hosts.model.message import HAS_EFFECT, MIN_VERSION, NO_ARGUMENTS, Message
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RepeatedWork
 from quorate.hosts.model.turn import (
     COMMITTING,
     ENDED,
@@ -252,13 +251,13 @@ async def _run_traced(
 ) -> Any:
     """Run the method with the message's context, and without context left by earlier turns."""
     carried = options.get(CARRIED)
-    id_ = str(options.get("request_id", ""))
+    id_ = "" if IMPLICIT in options else str(options.get("request_id", ""))
     if not (carried or id_ or in_use()):
-        with _attempt_of_tell(activation, options):
+        with _attempt_of(activation, options):
             return await run_method(activation, turn, message, method)
     kind = "server" if message.kind == "ask" else "consumer"
     what = "" if method is None else method.name
-    with working(activation, what, carried, id_, kind), _attempt_of_tell(activation, options):
+    with working(activation, what, carried, id_, kind), _attempt_of(activation, options):
         try:
             return await run_method(activation, turn, message, method)
         except asyncio.CancelledError:
@@ -267,10 +266,10 @@ async def _run_traced(
             raise turn.stopped from None  # so that its span shows the reason
 
 
-def _attempt_of_tell(
-    activation: Activation, options: dict[str, Any]
-) -> AbstractContextManager[None]:
-    """An `at_least_once` tell has no request ID, but has the same number in every attempt."""
+def _attempt_of(activation: Activation, options: dict[str, Any]) -> AbstractContextManager[object]:
+    """Return the attempt that a turn is, if its sender may repeat it without the program's ID."""
+    if IMPLICIT in options:  # a method that only calls others is repeated, but not their effects
+        return RepeatedWork(options.get(OWNER, ""), options.get("request_id"))
     if GUARANTEED not in options or "request_id" in options:
         return nullcontext()
     return fingerprints.attempting(fingerprints.Attempt(activation.name, options[GUARANTEED]))
@@ -286,19 +285,23 @@ async def run_method(
         await (pending.ended.wait() if may_collect else pending.flush())
         await activation.wait_for_ownership(turn)
     request_id = None
+    is_implicit = False
     fingerprint = b""
     if message.options is not None:
         activation.host.handled_tells.check(message)
         if MIN_VERSION in message.options and method and not method.durable:  # it was not parked
             activation.cls.check_version(message.options[MIN_VERSION])
-        if "request_id" in message.options and not turn.shared:
+        is_implicit = IMPLICIT in message.options
+        can_store = not (is_implicit and (activation.degraded or activation.anonymous))
+        if "request_id" in message.options and can_store and not turn.shared:
             request_id = str(message.options["request_id"])
             names = method.names if method else ()
             until = activation.host.now() + COMMIT_TIMEOUT_S
-            first = await activation.state.once().find(request_id, message.method, names, until)
-            if method and not method.durable and "kept_s" not in message.options:
+            first = await activation.state.once().find(request_id, message, names, until)
+            if method and not (method.durable or is_implicit or "kept_s" in message.options):
                 fingerprint = check_request(activation, message, method, first)
             if first is not None:
+                message.flags |= is_implicit and HAS_EFFECT
                 return first.value
 
     if method is None:
@@ -320,10 +323,10 @@ async def run_method(
     is_checked = message.origin is None or turn.buffer is not None
     if is_checked and message.kind == "ask" and not is_simple(value):
         value = isolated_answer(value, f"agent {activation.name!r}, {message.method}")
-    if message.options and REPLAYED in message.options and turn.buffer and turn.buffer.has_writes:
-        warn_of_replay(f"a call of {message.method!r}, which writes state")
-    if request_id is not None:
-        activation.state.once().keep(request_id, value, turn, fingerprint)
+    if is_implicit and _has_effect(turn):
+        message.flags |= HAS_EFFECT
+    if request_id is not None and (not is_implicit or message.flags & HAS_EFFECT):
+        await activation.state.once().keep(request_id, value, turn, fingerprint)
     if turn.buffer is not None or turn.marks:
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at
         is_busy = has_waited or activation.mailbox.queue or activation.sharing.expects_more(turn)
@@ -335,16 +338,19 @@ async def run_method(
     return value
 
 
+def _has_effect(turn: Turn) -> bool:
+    work = fingerprints.current_attempt.get()
+    has_sent = turn.recipients or turn.jobs or (isinstance(work, RepeatedWork) and work.has_effect)
+    return bool(has_sent or turn.marks or (turn.buffer and turn.buffer.has_writes))
+
+
 def check_request(
     activation: Activation, message: Message, method: Method, first: Answer | None
 ) -> bytes:
     """Return the fingerprint of a call under the caller's own request ID. Raises `UsageError`."""
     assert message.options is not None
     fingerprint = call_fingerprint(activation.host.context.group, activation.name, message, method)
-    if first is None:
-        if work := message.options.get(OLD_RETRY):
-            warn_of_old_retry(work, message.method)
-    elif not is_repeat(first.fingerprint, fingerprint):
+    if first is not None and not is_repeat(first.fingerprint, fingerprint):
         what = f"agent {activation.name!r}, {message.method}"
         raise fingerprints.reuse_error(what, message.options["request_id"])
     return fingerprint

@@ -28,7 +28,7 @@ from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import PATIENT, WAIT_S
-from quorate.hosts.model.repeated_attempts import warn_if_repeated
+from quorate.hosts.model.repeated_attempts import RepeatedWork, repeated_work
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
@@ -69,8 +69,8 @@ class AskHandle(Protocol):
     future: asyncio.Future[Any] | None
 
     @property
-    def degraded(self) -> bool:
-        """Whether the reply came from an agent whose host could not reach a majority."""
+    def flags(self) -> int:
+        """The flags of the reply: see `DEGRADED`."""
         ...
 
     @property
@@ -109,7 +109,7 @@ class AskRetry:
         self.target = target
         self.method = method
         self.id: str = sent.get("request_id", "")
-        self._options = sent
+        self.options = sent
         self.future: asyncio.Future[Any] | None = future
         self.sent: AskHandle | None = None
         """The latest attempt."""
@@ -122,21 +122,21 @@ class AskRetry:
         """For a cancellation between attempts, which `Retry.request` cannot report."""
 
     @property
-    def degraded(self) -> bool:
+    def flags(self) -> int:
         """See `AskHandle`."""
-        return self.sent is not None and self.sent.degraded
+        return 0 if self.sent is None else self.sent.flags
 
     @property
     def is_stoppable(self) -> bool:
         """See `AskHandle`."""
         if self.sent is None:
-            return is_stoppable(self._options, self._options.get(KNOWN))
+            return is_stoppable(self.options, self.options.get(KNOWN))
         return self.sent.is_stoppable
 
     @property
     def is_releasable(self) -> bool:
         """Whether its ID was generated, and no copy of a failed attempt can still arrive."""
-        return "kept_s" in self._options and not self.outcome.may_be_applied
+        return "kept_s" in self.options and not self.outcome.may_be_applied
 
     def cancel(self) -> bool:
         """See `AskHandle`."""
@@ -212,12 +212,15 @@ class AskRetries:
         is_guaranteed = options.get("delivery", "at_most_once") != "at_most_once"
         retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
         sent = self._interceptor.ask_options(target, method, args, kwargs, options)
+        if caller := repeated_work(options):
+            sent = caller.begin_ask(target, method, args, kwargs, sent)
         sent = self.named(sent) if retry else _sent_options(sent)
         if type(work := call_context.get()) is BackgroundWork:
             sent = with_timeout(sent, options.get("timeout"), work)
         call = AskRetry(target, method, sent, self._loop.create_future())
-        with suppress(Overloaded):  # the next attempt may find room
-            call.sent = self._ask(target, method, args, kwargs, sent)
+        if not (caller and caller.storing):  # it must not overtake those tells
+            with suppress(Overloaded):  # the next attempt may find room
+                call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
         # The caller may change its arguments before they are sent again.
         body = encode_call(args, kwargs, method) if kwargs or not are_simple(args) else None
@@ -255,7 +258,9 @@ class AskRetries:
                 on_delay=self._interceptor.note_delay,
                 failed_in_method=lambda: call.has_failed_in_method,
             )
-        call.task = start_task(self._loop, self._repeat(call, answer), name=f"{method} of {target}")
+        call.task = start_task(
+            self._loop, self._repeat(call, answer, caller), name=f"{method} of {target}"
+        )
         self._calls.add(call)
         call.task.add_done_callback(lambda _: self._calls.discard(call))
         return call
@@ -264,14 +269,19 @@ class AskRetries:
         """Return the options to send with each attempt, adding a request ID if one is needed."""
         sent = _sent_options(options)
         if "request_id" not in sent and options.get("delivery") != "at_least_once":
-            warn_if_repeated(options.get("delivery"), sent)
             sent["request_id"] = f"{self._rng.getrandbits(120):030x}"
             sent["kept_s"] = (options.get("timeout") or self._timeout_s) + KEPT_AFTER_S
         return sent
 
-    async def _repeat(self, call: AskRetry, answer: Callable[[], Awaitable[Any]]) -> None:
+    async def _repeat(
+        self, call: AskRetry, answer: Callable[[], Awaitable[Any]], caller: RepeatedWork | None
+    ) -> None:
         try:
-            value = await answer()
+            if caller and call.sent is None:
+                await caller.wait_stored()
+            value = await (
+                answer() if caller is None else caller.follow_ask(call.options, answer(), call)
+            )
         except Exception as error:
             call.end(error)
         else:

@@ -77,7 +77,7 @@ class Calls:
         group = self._group = context.group
         self.now: Callable[[], float] = group.clock.monotonic
         self._loop = context.loop
-        self._own_loop = group.own_loop
+        self.own_loop = group.own_loop
         self._deadlines = group.deadlines
         self._host_id = context.host_id
         self._program = Sender(context.host_id)
@@ -109,15 +109,16 @@ class Calls:
         self.interceptor = interceptor
         self.runs: StartedRuns
         self._methods = LocalMethods(parts)
-        release = group.once.tracker.release
+        self.release = group.once.tracker.release
         self._retries = AskRetries(
-            context.loop, group.rng, self._timeout_s, self.ask, interceptor, release
+            context.loop, group.rng, self._timeout_s, self.ask, interceptor, self.release
         )
 
         # Proxies and outgoing messages reach these components through this object.
         self.method_of = self._methods.find
         self.common_name = self._methods.common_name
         self.named = self._retries.named
+        self.store_tell = self.guaranteed.store
         self.forget = self.router.forget
         self.put_off = self.canceller.put_off
         self.stop_turn = self.canceller.stop_turn
@@ -143,7 +144,7 @@ class Calls:
             method = self._methods.check(target, method, args, kwargs, options)
         if options is not None and is_repeated(options):
             return self._retries.ask(target, method, args, kwargs, options)
-        future = self._own_loop.create_future()
+        future = self.own_loop.create_future()
         if self.asks >= self.asks_max:
             raise self._too_many(target, method)
         message = self._make("ask", target, method, args, kwargs, options)
@@ -202,7 +203,7 @@ class Calls:
             message.signature = message.known.signature
             message.known = message.known._replace(signature=None)
         self.asks += 1
-        message.future = self._own_loop.create_future()
+        message.future = self.own_loop.create_future()
         message.future.add_done_callback(retrieve_error)
         explicit_s = options.get("timeout") or self._methods.timeout_s(
             target, method, message.known
@@ -229,17 +230,17 @@ class Calls:
             method = self._methods.check(target, method, args, kwargs, options)
         delivery = options.get("delivery") if options else None
         if delivery != "at_most_once" and (delivery or self.guaranteed.joins_commit(target)):
-            self._own_loop.call(
+            self.own_loop.call(
                 partial(self.guaranteed.tell, target, method, args, kwargs, options or {})
             )
             return
         message = self._make("tell", target, method, args, kwargs, options)
         message.deadline = self.now() + TELL_KEPT_S
-        if self._own_loop.is_free():
+        if self.own_loop.is_free():
             self._send(message)
         else:  # called from another thread, which cannot tell whether the outbox is still open
             message.held_in = current_turn.get()
-            self._own_loop.call_soon(partial(self._send_deferred, message))
+            self.own_loop.call_soon(partial(self._send_deferred, message))
 
     def _make(
         self,
@@ -379,13 +380,13 @@ class Calls:
 
     # --- replies ----------------------------------------------------------------------------------
 
-    def on_reply(self, id_: int, body: bytes, degraded: bool) -> None:
+    def on_reply(self, id_: int, body: bytes, flags: int) -> None:
         """Handle the reply to an ask."""
         message = self._pending.get(id_)
         if message is None:
             return
         self.forget(message)
-        message.degraded = degraded
+        message.flags = flags
         if message.options:
             self._handled_tells.on_ended(message, True, None)
         if message.options and (request_id := message.options.get("request_id")):

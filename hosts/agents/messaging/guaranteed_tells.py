@@ -29,6 +29,7 @@ from quorate.core.errors import (
     Stopped,
 )
 from quorate.core.group.fingerprints import CALLER
+from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import references_in, size_of
@@ -43,6 +44,7 @@ from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
     NO_TYPE_INFO,
+    Args,
     Named,
     ProxyTypeInfo,
     Starts,
@@ -69,7 +71,7 @@ from quorate.hosts.model.message import (
     Sender,
 )
 from quorate.hosts.model.names import home_of
-from quorate.hosts.model.repeated_attempts import warn_if_repeated
+from quorate.hosts.model.repeated_attempts import OWNER, RECEIPT
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
@@ -162,6 +164,8 @@ class GuaranteedSender:
         self._router = router
         self._dead_letters = parts.dead_letters
         self._number = 0
+        self._process = router.last_id
+        """Stands for the sender in the keys of tells that no agent sends."""
         self._room: dict[str, tuple[int, float]] = {}
         """Stored queue -> (the bytes that it can still take, the earliest time of its next scan)"""
         self._tasks = TaskSet(context.group.own_loop, "guaranteed delivery")
@@ -203,7 +207,6 @@ class GuaranteedSender:
         if known.starts is not None:
             sent[KNOWN] = ProxyTypeInfo(None, known.starts, kind=known.kind)
         if is_once:
-            warn_if_repeated("exactly_once", options)
             made = f"{self._group.rng.getrandbits(120):030x}"
             sent["request_id"] = options.get("request_id", made)
         sender = "" if turn is None else turn.activation.name
@@ -258,15 +261,7 @@ class GuaranteedSender:
         is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
         if not is_current:
             options = {name: options[name] for name in options if name not in STORED_OPTIONS}
-        self._number += 1
-        priority = options.get("priority", "normal")
-        key = key_of(target, holder.life, holder.epoch, self._number, priority)
-        if not self._reserve(line_of(key), len(body) + MESSAGE_BYTES):
-            raise Overloaded(
-                f"agent {target!r} already has {LINE_BYTES_MAX} bytes of pending messages from "
-                f"agent {holder.name!r}; the message was not sent",
-                retry_after=FULL_RETRY_AFTER_S,
-            )
+        key = self._next_key(target, holder.life, holder.epoch, body, options)
         sender = Sender(self._context.host_id, holder.name, holder.epoch)
         message = self.stored_form(sender, method, body, options, known)
         line = holder.name, target, rank_in(options)
@@ -282,6 +277,40 @@ class GuaranteedSender:
         releasable = turn.recipients.setdefault(target, [])
         if message.is_default and target != holder.name:
             releasable.append(tell)
+
+    def _next_key(self, target: str, life: int, epoch: int, body: bytes, options: Named) -> str:
+        """Return the key of a tell that is about to be stored. Raises `Overloaded`."""
+        self._number += 1
+        key = key_of(target, life, epoch, self._number, options.get("priority", "normal"))
+        if not self._reserve(line_of(key), len(body) + MESSAGE_BYTES):
+            raise Overloaded(
+                f"agent {target!r} already has {LINE_BYTES_MAX} bytes of pending messages from "
+                "this sender; the message was not sent",
+                retry_after=FULL_RETRY_AFTER_S,
+            )
+        return key
+
+    async def store(
+        self, target: str, method: str, args: Args, kwargs: Named, options: Named
+    ) -> None:
+        """Store the tell of a handler or a run together with its receipt, unless that exists."""
+        options, known = split_type_info(options, args, kwargs)
+        if error := self._directory.class_error(target, known.kind):
+            raise error
+        body, receipt = wire.encode_call(args, kwargs, method), options[RECEIPT]
+        key = self._next_key(target, self._process, 0, body, options)
+        uploads = [await self._group.large.upload(body)] if len(body) > INLINE_BYTES_MAX else []
+        sender = Sender(self._context.host_id)
+        data = self.stored_form(sender, method, (*uploads, body)[0], options, known).encode()
+        writes = [
+            commands.put(key, codec.dumps([0, data]), ns=AGENT_MESSAGES),
+            commands.put(receipt, codec.encode_value([options[OWNER]]), ns=RECEIPTS),
+        ]
+        command = commands.txn([commands.compare(receipt, "exists", "=", False, RECEIPTS)], writes)
+        command = commands.with_uploads(uploads, command) if uploads else command
+        _, _, answer = await self._group.propose(command, len(data) + MESSAGE_BYTES, None)
+        if results.raise_for(answer, f"a tell to agent {target!r}")[1]:
+            self._on_stored(("", target, rank_in(options)), key, known.starts)
 
     async def _upload(self, key: str, message: DurableMessage, buffer: TurnBuffer) -> None:
         reference = await self._group.large.upload(message.body)

@@ -54,9 +54,9 @@ class Peer:
         self.host = host
         self.program = Sender(host)
 
-    def answer(self, id_: int, ok: bool, value: object, degraded: bool) -> None:
+    def answer(self, id_: int, ok: bool, value: object, flags: int) -> None:
         """See `message.Origin`."""
-        self._inbox.answer(self.host, id_, ok, value, degraded)
+        self._inbox.answer(self.host, id_, ok, value, flags)
 
 
 class Inbox:
@@ -356,12 +356,12 @@ class Inbox:
 
     # --- replies ----------------------------------------------------------------------------------
 
-    def answer(self, host: str, id_: int, ok: bool, value: object, degraded: bool) -> None:
+    def answer(self, host: str, id_: int, ok: bool, value: object, flags: int) -> None:
         """Send the outcome of an ask to the host that asked."""
         if ok:
             try:
                 body = wire.encode_within(value, "the method: the result")
-                self._envelopes.add(host, [wire.REPLY, id_, body, degraded])
+                self._envelopes.add(host, [wire.REPLY, id_, body, flags])
                 return
             except QuorateError as error:
                 # A turn with writes has checked the encoding, but not the caller's size limit.

@@ -15,6 +15,7 @@ from quorate.hosts.agents.messaging.ask_retry import is_repeated, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
 from quorate.hosts.model.generators import STREAM
+from quorate.hosts.model.repeated_attempts import RepeatedWork, repeated_work
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls
@@ -42,7 +43,16 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     durable method starts a run, and can be both iterated and awaited.
     """
 
-    __slots__ = ("__weakref__", "_args", "_kwargs", "_pieces", "_running", "_started", "_to")
+    __slots__ = (
+        "__weakref__",
+        "_args",
+        "_kwargs",
+        "_pieces",
+        "_running",
+        "_started",
+        "_to",
+        "flags",
+    )
 
     def __init__(self, to: To, args: Args, kwargs: Named) -> None:
         self._to = to
@@ -53,6 +63,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         self._started: RunStarted | None = None
         self._pieces: Any = None
         """The iterator over the items of the started run, once reading has begun."""
+        self.flags = 0
+        """The flags of the reply."""
 
     def _begin(self) -> Args:
         args, self._args = self._args, None
@@ -82,8 +94,23 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def _ask(self, args: Args) -> Awaitable[Any]:
         options = self._to.options
-        if (interceptor := self._to.calls.interceptor).is_in_run():
-            options = interceptor.mark_if_replayed(self._to)
+        if (work := repeated_work(options)) is not None:
+            return self._ask_in_attempt(work, args)
+        return self._resend(args, options)
+
+    async def _ask_in_attempt(self, work: RepeatedWork, args: Args) -> Any:
+        calls, name, method, _ = to = self._to
+        options, recorded = calls.interceptor.body_ask(work, to, args, self._kwargs)
+        if recorded is not None:
+            return await recorded.result()
+        if options and is_repeated(options):
+            return await self._ask_once(args, options)
+        if work.storing:
+            await work.wait_stored()
+        sent = work.begin_ask(name, method, args, self._kwargs, options or {})
+        return await work.follow_ask(sent, self._resend(args, sent), self)
+
+    def _resend(self, args: Args, options: Named | None) -> Awaitable[Any]:
         work = call_context.get()
         if type(work) is not BackgroundWork or (options and is_repeated(options)):
             return self._ask_once(args, options)  # `AskRetries` resends repeated asks
@@ -102,6 +129,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         except asyncio.CancelledError:
             await message.give_up()
             raise
+        finally:
+            self.flags = message.flags
 
     def _steps(self) -> Generator[Any, Any, Any]:
         if self._running is None:
@@ -130,6 +159,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         if self._started is None:
             stream = self._running
             if stream is None:
+                if work := repeated_work():
+                    await work.wait_stored()
                 stream = self._running = self._open()
             assert isinstance(stream, Stream)
             try:

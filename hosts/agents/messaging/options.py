@@ -13,7 +13,6 @@ from quorate.core.errors import UsageError
 from quorate.core.group import fingerprints
 from quorate.core.retry import retry_of
 from quorate.hosts.model.message import MIN_VERSION
-from quorate.hosts.model.old_retries import OLD_RETRY, old_retry
 
 REQUEST_ID_BYTES_MAX: Final = 256
 DELIVERIES: Final = ("at_most_once", "at_least_once", "exactly_once")
@@ -88,8 +87,6 @@ def with_options(present: Mapping[str, Any] | None, given: Mapping[str, Any]) ->
             merged[name] = CHECKS[name](value)
     if given.get("request_id"):
         merged[fingerprints.CALLER] = fingerprints.caller()
-        if work := old_retry.get():
-            merged[OLD_RETRY] = work
     if merged.get("after"):  # a reader that resumes need not know the arguments
         merged.pop(fingerprints.CALLER, None)
     return merged

@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Any
 from quorate.consistency.store.levels import PlainLevel
 from quorate.core.background_calls import call_context
 from quorate.core.errors import RunStarted, UsageError
+from quorate.core.group.fingerprints import current_attempt
 from quorate.core.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.model.durable import PROXY_METHOD, manner_of
+from quorate.hosts.model.message import DEGRADED
 
 if TYPE_CHECKING:
     from quorate.core.retry import Retry
@@ -66,7 +68,7 @@ class Pending:
     @property
     def degraded(self) -> bool:
         """Whether the reply came from an agent whose host could not reach a majority."""
-        return self._message.degraded
+        return bool(self._message.flags & DEGRADED)
 
     def __repr__(self) -> str:
         return f"<Pending {self._message.target!r}.{self._message.method}>"
@@ -119,7 +121,7 @@ class Tells(_Names):
         is_in_run, tell_once = self._calls.interceptor.is_in_run, self._calls.interceptor.tell_once
 
         def send(*args: Any, **kwargs: Any) -> None:
-            if is_in_run():
+            if current_attempt.get() or is_in_run():
                 to = To(self._calls, name, method, options)
                 if tell_once(to, args, kwargs, durable=self._is_durable(method)):
                     return
@@ -142,7 +144,8 @@ class Asks(_Names):
                 if handle:
                     return Pending(handle)
             # Nobody may await this call, so `AskRetries` must resend it.
-            sent = {**RESEND_REFUSALS, **(options or {})} if call_context.get() else options
+            is_background = call_context.get() or current_attempt.get()
+            sent = {**RESEND_REFUSALS, **(options or {})} if is_background else options
             return Pending(ask(name, method, args, kwargs, sent))
 
         return send
@@ -171,7 +174,7 @@ class AgentProxy(_Names):
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
             if options and "delivery" in options and interceptor.is_recorded_ask(options):
                 return await interceptor.ChildCall(to, args, kwargs, known, detached=False)
-            if call_context.get():
+            if call_context.get() or current_attempt.get():
                 return await Invocation(to, args, kwargs)
             message = ask(name, method, args, kwargs, options)
             future = message.future

@@ -22,7 +22,7 @@ class Interceptor(Protocol):
     ChildCall: Callable[..., Any]
     tell_once: Callable[..., bool]
     note_delay: Callable[..., None]
-    mark_if_replayed: Callable[..., dict[str, Any] | None]
+    body_ask: Callable[..., tuple[dict[str, Any] | None, Any]]
     ask_once: Callable[..., Any]
     is_recorded_ask: Callable[..., bool]
     ask_options: Callable[..., dict[str, Any]]

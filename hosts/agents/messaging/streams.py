@@ -272,8 +272,8 @@ class StreamWriter:
         self._room: asyncio.Future[None] | None = None
         self._stop_turn: Callable[[], None] | None = None
         """Set if the reader has left. The turn is stopped if it turns out to have another item."""
-        self.end: tuple[bool, object, bool] | None = None
-        """(ok, the answer or error, degraded), once the turn has ended."""
+        self.end: tuple[bool, object, int] | None = None
+        """(ok, the answer or error, flags), once the turn has ended."""
         self.until = 0.0
         """When the finished stream expires."""
 
@@ -323,9 +323,9 @@ class StreamWriter:
             text = f"{self.message.method}: nobody read its stream for {self.limit_s:g} s"
             self._room.set_exception(Timeout(f"{text}; rolled back"))
 
-    def answer(self, id_: int, ok: bool, value: object, degraded: bool) -> None:
+    def answer(self, id_: int, ok: bool, value: object, flags: int) -> None:
         """Record the outcome of the turn, and send it after the last item. See `message.Origin`."""
-        self.end = ok, value, degraded
+        self.end = ok, value, flags
         self._send()
 
     @property

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from quorate.core.background_calls import until_answered
 from quorate.core.codec import without_details
-from quorate.core.errors import UsageError
+from quorate.core.errors import QuorateError, UsageError
+from quorate.core.machine.large_values import size_of
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
 from quorate.hosts.agents.runs.concurrency_keys import holder_awaits
@@ -78,6 +79,9 @@ current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] |
 
 
 _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
+IMPLICIT_CALLS_MAX: Final = 10_000
+IMPLICIT_BYTES_MAX: Final = 64 << 20
+"""The limits on the plain calls that a journal records, and on their results."""
 
 
 def content_of(recipient: str, options: list[object], *values: bytes) -> str:
@@ -103,12 +107,6 @@ def current_scope() -> StepScope | BodyScope | None:
         return None  # a task that has outlived the attempt, or that belongs to another turn
     job.scope = job.scope or StepScope(children, job)
     return job.scope
-
-
-def is_replaying() -> bool:
-    """Return whether a body calls from a point that an earlier execution has passed."""
-    scope = current_scope()
-    return isinstance(scope, BodyScope) and scope.is_replaying
 
 
 def note_delay(error: Exception) -> None:
@@ -284,6 +282,7 @@ class BodyScope:
         """The same for children."""
         self.moved_to: dict[str, str] = {}
         """`Link.moved_to` since the last `retry()`, by the name of the link."""
+        self._implicit_calls = self._implicit_bytes = 0
         self._taken: set[str] = set()
         """The positions at which this execution has made calls."""
         self._by_path: dict[int, tuple[str, Link]] = {}
@@ -332,11 +331,6 @@ class BodyScope:
         """Whether the execution has ended with no answer."""
         outcome = self._body.sequencer.outcome
         return outcome.done() and outcome.result().answer is None
-
-    @property
-    def is_replaying(self) -> bool:
-        """Whether an earlier execution got further. A dry run repeats nothing, so it never is."""
-        return self.children is not None and self._body.history.is_catching_up
 
     def _next(self, label: str) -> tuple[str, str]:
         strand = self._body.sequencer.scheduler.current
@@ -392,6 +386,39 @@ class BodyScope:
             self._take(label, name)  # later calls keep their names
             return False
         return True
+
+    def name_implicit(self, label: str, content: str) -> tuple[str, bool]:
+        """Return the name of a plain call, and whether it is recorded: see `body_calls.py`."""
+        name = self._position(label, content)
+        is_known = LINK + name in self._rows or self._body.is_recorded(name)
+        is_full = self._implicit_calls >= IMPLICIT_CALLS_MAX
+        is_full |= self._implicit_bytes >= IMPLICIT_BYTES_MAX
+        is_passed = self._body.history.is_catching_up and not self._sent_before_retry.get(content)
+        if not is_known and (is_full or is_passed):
+            self._take(label, name)
+            return name, False
+        self._implicit_calls += 1
+        return self.name(label, content), True
+
+    def has_result(self, name: str) -> bool:
+        """Return whether an earlier execution has recorded the result of a call."""
+        return self._body.is_recorded(name)
+
+    def link_soon(self, name: str, content: str, after: Awaitable[None] | None = None) -> None:
+        """Store the link of a plain call, if it has a `content`, before the run ends."""
+        children = self.children
+        assert children is not None
+
+        async def keep() -> bool:
+            try:
+                await (after or asyncio.sleep(0))
+            except QuorateError as error:
+                children.report_unsent(repr(name), error)
+            if content and children.link(name) is None:
+                await children.keep_link(name, Link(name, content, self._run.retries))
+            return True
+
+        children.enqueue(name, keep)
 
     def has_child(self, method: str, agent: str) -> bool:
         link = self._link(self._position(method))
@@ -502,7 +529,7 @@ class BodyScope:
         """Start a task of the body."""
         return self._body.start_task(work)
 
-    async def record(self, name: str, work: Work) -> Any:
+    async def record(self, name: str, work: Work, *, is_implicit: bool = False) -> Any:
         """Do work as an internal step, and return its recorded result."""
 
         async def call() -> Any:
@@ -510,7 +537,11 @@ class BodyScope:
             assert isinstance(scope, StepScope)
             return await work(scope)
 
-        return await self._body.step(name, StepCall(call, is_internal=True))
+        step = StepCall(call, is_internal=True, is_implicit=is_implicit)
+        result = await self._body.step(name, step)
+        if is_implicit and (row := self._rows.get(name)):
+            self._implicit_bytes += size_of(row.value)
+        return result
 
     async def start(self, name: str, child: Child) -> str:
         self._check_position(name, child.content, is_child=True)

@@ -434,13 +434,17 @@ class Children:
             if isinstance(error := await ended.get(), Unavailable):
                 raise error
             if error is not None:
-                text = f"run {self.journal.id!r} cannot send a message to agent {tell.agent!r}"
-                self._group.failures.failed("messages", text, error)
-                self._context.on_problem(f"{text}: {error}")
+                self.report_unsent(f"a message to agent {tell.agent!r}", error)
             return True
 
         if self.link(name) is None:
             self.enqueue(MESSAGES, attempt)
+
+    def report_unsent(self, what: str, error: BaseException) -> None:
+        """Log a tell that could not be stored."""
+        text = f"run {self.journal.id!r} cannot send {what}"
+        self._group.failures.failed("messages", text, error)
+        self._context.on_problem(f"{text}: {error}")
 
 
 def _is_retried(link: Link) -> bool:

@@ -44,7 +44,6 @@ from quorate.hosts.agents.runs.watch import suspension_text
 from quorate.hosts.model.classes import CodeNeed
 from quorate.hosts.model.envelope import decode_call, error_parts
 from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.old_retries import old_retry
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.failures import as_agent_error
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
@@ -240,6 +239,7 @@ class RunExecution:
             self._known_patches,
         )
         executor.sequencer = body.sequencer
+        body.record_plain_calls(self._context.group.machine, self._context.group)
         if live is not None:
             body.calls.children = self._work.children
             self._work.children.moved_to = body.calls.moved_to
@@ -247,7 +247,6 @@ class RunExecution:
                 await self._work.children.resume_started()
             body.events = partial(self._open_events, copy_context())
         around = working(activation, f"{run.method} run", run.carried, self.id)
-        old_retry.set(journal.old_retry())
         token = begin_background(self._context.group.rng)
         ended = body.start(activation.agent, around)
         end_background(token)

@@ -19,7 +19,7 @@ from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Timeout
 from quorate.hosts.agents.runs.description import Position
 from quorate.hosts.agents.runs.function_refs import reference
-from quorate.hosts.agents.runs.rows import BEGUN, FOREVER_MS, WARNING, StepRow, kind_of
+from quorate.hosts.agents.runs.rows import BEGUN, FOREVER_MS, OWN, WARNING, StepRow, kind_of
 from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.agents.runs.timeline import Active
 from quorate.hosts.agents.runs.waits import Wait, Waits
@@ -81,7 +81,11 @@ class LiveExecutor:
         self._numbered: dict[Request, _Slot] = {}
         """Steps whose rows are being committed."""
         self._writes: dict[asyncio.Task[None], None] = {}
-        self._counts = Counter(kind_of(name) == "timer" for name in journal.steps if kind_of(name))
+        self._counts = Counter(
+            kind_of(name) == "timer"
+            for name, row in journal.steps.items()
+            if kind_of(name) and row.before != OWN
+        )
         """The number of rows and started requests: timers under True, others under False."""
         self._is_full = self._is_preparing = False
         self._was_suspended = bool(journal.run.suspended)
@@ -138,14 +142,15 @@ class LiveExecutor:
             self._reserve(request, _State.DUE, None)
             return
         is_timer = request.kind == "timer"
-        if request.recorded is None and not is_timer:
+        is_counted = request.recorded is None and request.origin.before != OWN
+        if is_counted and not is_timer:
             self._is_full |= self._counts[False] >= STEPS_MAX
             if self._is_full:
                 raise LimitExceeded(
                     f"run {self._journal.id!r} has {STEPS_MAX} steps: call "
                     "quorate.continue_as_new() before that, or let one step start further runs"
                 )
-        self._counts[is_timer] += request.recorded is None
+        self._counts[is_timer] += is_counted
         if request.call is None:
             wait = self._waits.add(request)
             wait.is_ephemeral = is_timer and not wait.has_row and self._counts[True] > TIMERS_MAX
@@ -263,7 +268,7 @@ class LiveExecutor:
         # Both refer to the job, which refers to the request: each step would leave a cycle.
         request.on_cancel = request.context = None
         if row is None:
-            self._counts[False] -= 1
+            self._counts[False] -= not job.call.is_implicit
             self._discard(request)
         else:  # without a number, its turn has found a row that was committed earlier
             slot = self._numbered.pop(request, None) or self._reserve(request, _State.WRITING, None)

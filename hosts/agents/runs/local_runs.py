@@ -212,6 +212,11 @@ class LocalRuns(Deliveries):
                 refuse_reuse(group.machine, id_, first, arguments, fingerprint)
         return id_
 
+    def has_failed(self, id_: str) -> bool:
+        """Return whether a run has failed or was cancelled."""
+        record = self._group.machine.kv_get(id_, RUNS)
+        return record is not None and read_run(record.value).status in ("failed", "cancelled")
+
     def fingerprint(self, id_: str, body: bytes, caller: bytes) -> bytes:
         """Return the fingerprint of a start with these encoded arguments."""
         if caller == fingerprints.UNKNOWN_CALLER:

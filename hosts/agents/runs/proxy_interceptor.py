@@ -9,17 +9,18 @@ A call is *foreign* if its proxy belongs to a client or to another host. It cann
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Awaitable, Generator
 from contextvars import Context, copy_context
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import RunStarted
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, To
+from quorate.hosts.agents.messaging.options import RESEND_REFUSALS
 from quorate.hosts.agents.messaging.proxy_types import (
     KNOWN,
     NO_TYPE_INFO,
@@ -28,13 +29,13 @@ from quorate.hosts.agents.messaging.proxy_types import (
     ProxyTypeInfo,
     split_type_info,
 )
+from quorate.hosts.agents.runs.body_calls import BodyCalls
 from quorate.hosts.agents.runs.call_scopes import (
     BodyScope,
     StepScope,
     content_of,
     current_scope,
     current_step,
-    is_replaying,
 )
 from quorate.hosts.agents.runs.call_scopes import note_delay as note_delay
 from quorate.hosts.agents.runs.children import Child, Tell
@@ -42,16 +43,25 @@ from quorate.hosts.agents.runs.recorded_ask import RecordedAsk
 from quorate.hosts.agents.runs.result_metadata import read_result
 from quorate.hosts.agents.runs.steps import current_run
 from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
+from quorate.hosts.agents.state.deduplication import RELEASED
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import MIN_VERSION
-from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.repeated_attempts import REPLAYED, warn_of_replay
+from quorate.hosts.model.names import check_durable, home_of
+from quorate.hosts.model.repeated_attempts import (
+    IMPLICIT,
+    OWNER,
+    RECEIPT,
+    RepeatedWork,
+    arguments_digest,
+    repeated_work,
+)
 from quorate.hosts.model.signatures import PASS_THROUGH
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import check_id
 
 if TYPE_CHECKING:
+    from quorate.hosts.agents.messaging.ask_retry import AskHandle
     from quorate.hosts.model.classes import Method
 
 Scope = StepScope | BodyScope
@@ -133,23 +143,38 @@ def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Nam
     return options if "timeout" in options else {**options, GUARANTEED: 1}
 
 
-def mark_if_replayed(to: To) -> Named | None:
-    """Return the options of a plain ask, with `REPLAYED` if a replay repeats it."""
-    # A host refuses this option from a client.
-    if is_replaying() and not _is_foreign(cast(Scope, current_scope()), to):
-        return {**(to.options or {}), REPLAYED: 1}
-    return to.options
+def body_ask(
+    work: RepeatedWork | None, to: To, args: Args, kwargs: Named
+) -> tuple[Named | None, RecordedAsk | None]:
+    """Name a plain ask if a body makes it. Returns its options, or the ask that was sent."""
+    given = to.options or {}
+    if not isinstance(work, BodyCalls) or (PROBE in given and "request_id" in given):
+        return to.options, None
+    body, known = _checked_body(to, args, kwargs)
+    arguments = given.get("request_id") or arguments_digest(args, kwargs, to.method)
+    name, content, is_recorded = work.name(f"ask {to.method} of {to.agent}", arguments)
+    options: Named = {**RESEND_REFUSALS, **given, OWNER: work.owner}
+    if "request_id" not in given:
+        options["request_id"] = work.scope.request_id(name)
+        options[IMPLICIT] = RELEASED if is_recorded else 1
+    if not is_recorded:
+        return options, None
+    options[KNOWN] = known._replace(signature=PASS_THROUGH)
+    return None, RecordedAsk(work.scope, name, content, to._replace(options=options), body, known)
 
 
-def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> RecordedAsk | None:
-    """Send a body's `proxy.ask` once, if it is `exactly_once` or starts a run.
+def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> AskHandle | None:
+    """Send a body's `proxy.ask` once.
 
     Returns:
         None if the caller must send it as usual.
     """
     is_once = durable or _is_exactly_once(to.options)
     if not is_once or not _needs_position_id(to.options):
-        return None
+        options, recorded = body_ask(repeated_work(to.options), to, args, kwargs)
+        if recorded is None and options is not to.options:
+            return to.calls.ask(to.agent, to.method, args, kwargs, options)
+        return recorded and recorded.start()
     scope = _recording_scope(to, "ask", even_if_foreign=True)
     if not isinstance(scope, BodyScope):
         return None
@@ -157,27 +182,45 @@ def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> RecordedAsk
     content = content_of(f"{to.method!r} of agent {to.agent!r}", [], body)
     name = scope.name("ask", content)
     options = _exactly_once_options(to, known, request_id=scope.request_id(name))
-    return RecordedAsk(scope, name, content, to._replace(options=options), body, known)
+    return RecordedAsk(scope, name, content, to._replace(options=options), body, known).start()
 
 
 def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
-    """Send a tell of a run once, if it is `exactly_once` or a body starts a run with it.
+    """Send a tell of a run or a handler once.
 
     Returns:
         False if the caller must send it as usual. A step that is a turn commits its own tells.
     """
     is_in_body = current_run.get() is not None
     is_once = _is_exactly_once(to.options) or (durable and is_in_body)
-    if not is_once or current_turn.get() is not None:
-        if _needs_position_id(to.options) and is_replaying():
-            warn_of_replay(f"a tell of {to.method!r}")
-        return False
+    if not (is_once and is_in_run()) or current_turn.get() is not None:
+        work = repeated_work(to.options)
+        if work is None or work.leaves_to_turn() or home_of(to.agent) is not None:
+            return False
+        context = copy_context()
+        to.calls.own_loop.call(lambda: context.run(_store_tell, work, to, args, kwargs))
+        return True
     tell = partial(copy_context().run, partial(_tell_once, to, args, kwargs))
     step = current_step.get()
     if is_in_body or step is None:
         return tell()
     children, *_ = step
     return children.own_loop.call(tell)  # a step may run in any thread
+
+
+def _store_tell(work: RepeatedWork, to: To, args: Args, kwargs: Named) -> None:
+    if (method := to.calls.method_of(to.agent, to.method)) and method.signature:
+        method.signature.check(args, kwargs)
+    body, known = _checked_body(to, args, kwargs)
+    options: Named = {**(to.options or {}), KNOWN: known._replace(signature=None)}
+    name = to.calls.common_name(to.agent, to.method, to.options)
+
+    def store(receipt: str) -> Awaitable[None]:
+        sent = {**options, OWNER: work.owner, RECEIPT: receipt}
+        return to.calls.store_tell(to.agent, name, *decode_call(body), sent)
+
+    content = options.get("request_id") or arguments_digest(args, kwargs, to.method)
+    work.tell(f"tell {to.method} to {to.agent}", content, store)
 
 
 def _tell_once(to: To, args: Args, kwargs: Named) -> bool:

@@ -1,18 +1,20 @@
-"""A body's `proxy.ask` that takes effect once, and whose result a step records."""
+"""A body's ask that takes effect once, and whose result a step records."""
 
 from __future__ import annotations
 
 import asyncio
 from contextvars import Context
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from quorate.core import codec
 from quorate.core.errors import RunStarted
-from quorate.core.tasks import shield
+from quorate.core.tasks import retrieve_error, shield
 from quorate.core.typed.details import MarkedValue, unmarked
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.runs.child_links import Link
+from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, repeated_work
 from quorate.hosts.model.signatures import read_answer
 
 if TYPE_CHECKING:
@@ -26,7 +28,9 @@ _RESULT_PREFIX: Final = codec.dumps({"result": None})[:-1]
 
 
 class RecordedAsk:
-    """Implements `AskHandle`. The run neither ends nor is undone before the ask is answered.
+    """Implements `AskHandle`.
+
+    With `exactly_once`, the run neither ends nor is undone before the ask is answered.
 
     Args:
         scope: The calls of the body.
@@ -37,7 +41,7 @@ class RecordedAsk:
         known: What the proxy knows of the method.
     """
 
-    degraded = False
+    flags = 0
 
     def __init__(
         self, scope: BodyScope, name: str, content: str, to: To, body: bytes, known: ProxyTypeInfo
@@ -46,15 +50,29 @@ class RecordedAsk:
         self._name, self._content, self._body, self._known = name, content, body, known
         self.is_stoppable = is_stoppable(self._options or {}, known)
         self._sent: AskHandle | None = None
-        self.future = scope.start_task(self._result(scope))
+        self._scope, self._work = scope, repeated_work()
+        self._is_implicit = OWNER in (self._options or ())
+        self._is_only_copy = False
+        self.future: asyncio.Future[Any] | None = None
         # The body may end without waiting, before the step has started.
         if scope.children and not scope.children.link(name) and scope.begin_send(name):
+            self._is_only_copy = True
             self._send(scope.children)
+
+    def start(self) -> Self:
+        """Record the result in a task of the body, for `proxy.ask`."""
+        self.future = self._scope.start_task(self.result())
+        return self
 
     def _send(self, children: Children) -> AskHandle:
         """Send the ask, and store its link once it is answered."""
         arguments = decode_call(self._body)
         sent = self._sent = self._calls.ask(self.target, self.method, *arguments, self._options)
+        assert sent.future is not None
+        if self._is_implicit:
+            sent.future.add_done_callback(retrieve_error, context=Context())
+            self._scope.link_soon(self._name, self._content)
+            return sent
         journal, failures = children.journal, children.activation.host.context.group.failures
 
         async def settle() -> bool:
@@ -63,7 +81,7 @@ class RecordedAsk:
             link = Link(self._name, self._content, journal.run.retries)
             if isinstance(error := sent.future.exception(), RunStarted):
                 link = link._replace(started=error.run)
-            elif error and self.future.cancelled() and not self.is_stoppable:
+            elif error and self.future and self.future.cancelled() and not self.is_stoppable:
                 text = f"ask {self.method} of run {journal.id!r}, which nobody awaited, failed"
                 failures.failed("messages", text, error)
             await children.keep_link(self._name, link)
@@ -74,11 +92,21 @@ class RecordedAsk:
         settled.add_done_callback(lambda _: sent.cancel(), context=Context())
         return sent
 
-    async def _result(self, scope: BodyScope) -> Any:
-        recorded = await scope.record(self._name, self._answer)
+    async def result(self) -> Any:
+        """Return the recorded result."""
+        is_implicit = self._is_implicit
+        try:
+            recorded = await self._scope.record(self._name, self._answer, is_implicit=is_implicit)
+        except asyncio.CancelledError:
+            if is_implicit and self._sent and not self.future:  # a `proxy.ask` need not be awaited
+                self._sent.cancel()
+            raise
+        if self._is_only_copy and self._options and IMPLICIT in self._options:
+            self._calls.release([release_name(self._options["request_id"])])
         answer = unmarked(recorded)
         if "run" in answer:
-            self.future.add_done_callback(lambda task: task.exception())  # it need not be awaited
+            if self.future:  # it need not be awaited
+                self.future.add_done_callback(retrieve_error)
             text = f"the call started run {answer['run']!r}, which continues"
             raise RunStarted(text, run=answer["run"])
         result = answer["result"]
@@ -89,6 +117,8 @@ class RecordedAsk:
     async def _answer(self, step: StepScope) -> object:
         if (link := step.children.link(self._name)) and link.started:
             return {"run": link.started}
+        if self._sent is None and self._work:
+            await self._work.wait_stored()
         sent = self._sent or self._send(step.children)
         assert sent.future is not None
         try:
@@ -101,6 +131,7 @@ class RecordedAsk:
 
     def cancel(self) -> bool:
         """See `AskHandle`."""
+        assert self.future is not None
         if not self.is_stoppable:
             return self.future.cancel()
         if self._sent is not None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from quorate.core import tracing
 from quorate.core.background_calls import begin_background, end_background
 from quorate.core.errors import Cancelled, Fenced, QuorateError, StorageFull, Timeout, Unavailable
-from quorate.core.group.fingerprints import Attempt, current_attempt
+from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.retry_policy import after_failure, retry_after_s
 from quorate.core.tasks import resolve, shield
@@ -46,7 +46,7 @@ from quorate.hosts.agents.state.reads import current_reads, out_of_reach
 from quorate.hosts.model.durable import answer_methods, request_id
 from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.old_retries import old_retry
+from quorate.hosts.model.repeated_attempts import RepeatedWork
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.call_user_code import (
     Outcome,
@@ -367,11 +367,12 @@ class StepRunner:
         job.began_ms = job.began_ms or job.attempt_ms
         id_, voice = self._journal.request_id(name), StepOutput(self.pieces, name)
         reads = StepReads(self._activation, {})
+        attempt = RepeatedWork(self._journal.owner, id_)
+        attempt.is_over = job.call.is_internal or not self._has_safe_defaults()
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
             current_step.set((self.children, job, voice, current_turn.get())),
-            current_attempt.set(Attempt(self._activation.name, id_)),
-            old_retry.set(self._journal.old_retry(job.began_ms)),
+            current_attempt.set(attempt),
             current_reads.set(reads),
             step_owner.set(None if job.call.is_internal else self._activation),
         )
@@ -384,13 +385,15 @@ class StepRunner:
         try:
             work = (call_on_loop if on_loop else call_in_thread)(fn, *args)
             if timeout_s is not None or tracing.in_use():
-                work = self._limited_and_traced(job, id_, work)
+                work = self._limited_and_traced(job, id_, attempt, work)
             try:
                 value = job.result = await work
                 job.has_returned = stop is not None
             finally:
                 job.stop = None
                 end_background(token)
+            if attempt.storing:
+                await attempt.wait_stored()
             if job.scope is not None and stop is not None:
                 await self.children.wait_sent()  # nothing repeats them once the result is recorded
             if saving := self.children.pending.get(PROGRESS + name):
@@ -407,23 +410,29 @@ class StepRunner:
                 self._journal.admit_large(name, len(data))
             return data
         finally:
+            attempt.is_over = True
             voice.over, job.may_finish, job.scope, job.delayed_by = True, False, None, ""
             if stop is None:  # any other attempt has its context to itself
                 _reset(tokens)
 
     def _tracks_reads(self, name: str) -> bool:
         """An undo restores what it is told to, and a chat merges the writes of its own runs."""
-        if name.startswith(UNDO) or answer_methods(self._activation.cls.cls):
-            return False
+        is_exempt = name.startswith(UNDO) or answer_methods(self._activation.cls.cls)
+        return not is_exempt and self._has_safe_defaults()
+
+    def _has_safe_defaults(self) -> bool:
         return self._context.group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
     async def _limited_and_traced(
-        self, job: RunningStep, id_: str, work: Coroutine[Any, Any, Any]
+        self, job: RunningStep, id_: str, attempt: RepeatedWork, work: Coroutine[Any, Any, Any]
     ) -> Any:
         name, timeout_s = job.name, job.call.timeout_s
         what, limit = f"step {name.partition('/')[0]}", asyncio.timeout(timeout_s)
         try:
-            with working(self._activation, what, tracing.capture(), id_, "internal"):
+            with (
+                working(self._activation, what, tracing.capture(), id_, "internal"),
+                attempting(attempt),
+            ):
                 async with limit:
                     return await work
         except (TimeoutError, asyncio.CancelledError) as error:

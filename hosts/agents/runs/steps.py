@@ -46,6 +46,8 @@ class StepCall(NamedTuple):
     is_internal: bool = False
     """Whether it only records or awaits a run or a job, and runs no user code."""
     on_cancel: OnCancel | None = None
+    is_implicit: bool = False
+    """Whether it records a plain call. Other rows do not depend on it, and it is not counted."""
 
     @property
     def finishes(self) -> bool:

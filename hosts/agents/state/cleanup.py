@@ -209,6 +209,7 @@ class StateSweeper:
         self._next = context.group.clock.monotonic() + SWEEP_S * (0.5 + context.group.rng.random())
         self._tasks = TaskSet(context.group.own_loop, "agent state sweep")
         self._counts = dict.fromkeys(("sweeps", "found"), 0)
+        self._swept_revision = 0
 
     def on_beat(self, now: float) -> None:
         if now >= self._next and not self._tasks:
@@ -229,7 +230,8 @@ class StateSweeper:
         dead: set[str] = set()
         if group.leads:
             await self._check_strong(before, alive, dead)
-            await forget_old(group, group.time.now_ms())
+            await forget_old(group, group.time.now_ms(), self._swept_revision)
+        self._swept_revision = before
         await self._check_local(before, alive, dead)
         for scope in dead:
             self._found(scope)

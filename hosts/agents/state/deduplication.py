@@ -21,26 +21,34 @@ from quorate.consistency.store.rpc import RELEASE
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NoQuorum, Overloaded, UsageError
 from quorate.core.group import fingerprints
+from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.group.request_id_release import Forget
 from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.state.buffer import TurnBuffer
+from quorate.hosts.agents.state.owners import is_unfinished
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.old_retries import REQUEST_ID_KEPT_MS
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
+    from quorate.core.machine.records import KvRecord
     from quorate.hosts.model.classes import Method
     from quorate.hosts.model.message import Message
     from quorate.hosts.model.turn import Turn
 
 NAMESPACE: Final = "quorate.requests"
-KEPT_S: Final = REQUEST_ID_KEPT_MS / 1000
+KEPT_S: Final = 3600.0
 """A request ID that the caller chose is remembered for this long after its result."""
+IMPLICIT_KEPT_S: Final = 300.0
+"""A derived ID outlasts its owner, because an abandoned attempt may still be running."""
+RELEASED: Final = 2
+"""The value of `IMPLICIT` if the caller releases the ID once its journal has the result."""
 REQUESTS_MAX: Final = 100_000
 REQUESTS_BYTES_MAX: Final = 64 << 20
 """The limits on one agent's stored results. Beyond them, new requests with an ID are rejected."""
@@ -85,7 +93,7 @@ def release_name(request_id: str) -> str:
 def on_release(group: Group, message: Message, forget: Forget, record: object) -> None:
     """Have `record` forgotten when the caller releases the ask's ID, if that is a generated one."""
     options = message.options or {}
-    if "kept_s" in options and STREAM not in options:
+    if ("kept_s" in options or options.get(IMPLICIT) == RELEASED) and STREAM not in options:
         name = release_name(options.get("request_id", ""))
         group.once.tracker.track(name, is_remote=True)
         group.once.tracker.add_record(name, forget, record)
@@ -147,14 +155,14 @@ class StoredResults:
         self._sizes = _Sizes()
 
     async def find(
-        self, id_: str, method: str, names: Collection[str], until: float
+        self, id_: str, message: Message, names: Collection[str], until: float
     ) -> Answer | None:
         """Return the stored result, or None if the request is new.
 
         `names` has all names of a renamed method. Raises `NoQuorum`, `Overloaded`, `UsageError`.
         """
         progress = self._progress
-        agent = progress.keys.agent
+        agent, method = progress.keys.agent, message.method
         if progress.holder.degraded:
             raise NoQuorum(
                 f"agent {agent!r}, {method}: without a majority it is not known whether request "
@@ -172,7 +180,9 @@ class StoredResults:
                     f"agent {agent!r}: request ID {id_!r:.60} was already used for {first!r}, not "
                     f"{method!r}: give each request its own ID"
                 )
-            return Answer(codec.decode_marked(answer), *more[1:2])
+            return Answer(codec.decode_marked(loaded(group.machine, answer)), *more[1:2])
+        if IMPLICIT in (message.options or ()):  # the caller did not ask for this limit
+            return None
         kept, sizes, now_ms = self._kept, self._sizes, group.time.now_ms()
         while kept and (kept[0][0] < now_ms or kept[0][1] not in sizes):
             sizes.discard(heapq.heappop(kept)[1])
@@ -184,34 +194,40 @@ class StoredResults:
             )
         return None
 
-    def keep(self, id_: str, value: object, turn: Turn, fingerprint: bytes = b"") -> None:
+    async def keep(self, id_: str, value: object, turn: Turn, fingerprint: bytes = b"") -> None:
         """Add the result and the call's fingerprint to the turn's commit. Raises `UsageError`."""
         method, options = turn.message.method, turn.message.options or {}
-        kept_s = min(KEPT_S, float(options.get("kept_s", KEPT_S)))
+        is_implicit = IMPLICIT in options
+        kept_s = min(IMPLICIT_KEPT_S if is_implicit else KEPT_S, options.get("kept_s", KEPT_S))
         what = f"agent {self._progress.keys.agent!r}, {method}"
-        answer = encoded(value, what)
+        answer = encoded(value, what, is_limited=not is_implicit)
         group, key, sizes = self._progress.plane.group, self._key(id_), self._sizes
         end_ms = group.time.now_ms() + int(kept_s * 1000)
         buffer = cast(_StateHolder, turn.activation).state.begin(turn)
-        more = [0, fingerprint] if fingerprint else []  # 0.4.0 reads a checksum, or 0, first
+        if is_implicit and len(answer) > VALUE_BYTES_MAX:
+            answer = await group.large.upload(answer)
+            buffer.uploads += (answer,)
+        # 0.4.0 reads a checksum, or 0, first.
+        more = [0, fingerprint, options.get(OWNER, "")] if fingerprint or OWNER in options else []
         buffer.add_row(NAMESPACE, key, codec.dumps([end_ms, method, answer, *more]))
         buffer.result_bytes = len(answer)
-        heapq.heappush(self._kept, (end_ms, key))
-        sizes.total_bytes += len(answer) - sizes.get(key, 0)  # an earlier commit may have failed
-        sizes[key] = len(answer)
+        if not is_implicit:
+            heapq.heappush(self._kept, (end_ms, key))
+            sizes.total_bytes += len(answer) - sizes.get(key, 0)  # a commit may have failed
+            sizes[key] = len(answer)
         on_release(group, turn.message, _DeleteResults(group), (sizes, key))
 
     def _key(self, id_: str) -> str:
         return blake2b(f"{self._progress.keys.scope}\0{id_}".encode(), digest_size=20).hexdigest()
 
 
-def encoded(value: object, what: str) -> bytes:
+def encoded(value: object, what: str, *, is_limited: bool = True) -> bytes:
     """Encode a result for storage. Raises `UsageError`."""
     try:
         answer = codec.encode_value(value, keeps_unset=True)
     except UsageError as error:
         raise UsageError(f"{what}: the result cannot be encoded: {error}") from error
-    if len(answer) > ANSWER_BYTES_MAX:
+    if is_limited and len(answer) > ANSWER_BYTES_MAX:
         raise LimitExceeded(
             f"{what}: the result has {len(answer)} bytes, but a call with a request ID can store "
             f"at most {ANSWER_BYTES_MAX}; the turn was rolled back"
@@ -220,20 +236,35 @@ def encoded(value: object, what: str) -> bytes:
 
 
 def _row(data: bytes) -> list[Any] | None:
-    """Decode a row into [expiry time, method, result], which 0 and a fingerprint may follow."""
+    """Decode a row into [expiry time, method, result], and perhaps [0, fingerprint, owner]."""
     row = read_stamped(data)[1]
     return None if row is None else codec.loads(row)
 
 
-async def forget_old(group: Group, now_ms: int) -> int:
-    """Delete the answers that have expired at the cluster time `now_ms`, and return how many."""
-    start, forgotten = "", 0
-    while page := group.machine.kv_range(start=start, ns=NAMESPACE, limit=PAGE_ROWS):
-        old = [one.key for one in page if (row := _row(one.value)) is None or row[0] < now_ms]
-        if old:
-            deletes = [commands.delete(key, NAMESPACE) for key in old]
-            await group.propose(commands.txn([], deletes), 64 * len(old), CALL_S)
-            forgotten += len(old)
-        start = page[-1].key + "\0"
-        await asyncio.sleep(PAUSE_S)
+async def forget_old(group: Group, now_ms: int, revision: int = 0) -> int:
+    """Delete the results and receipts that no unfinished work may need, and return how many.
+
+    Args:
+        group: The Raft group.
+        now_ms: The cluster time by which a result must have expired.
+        revision: The revision by which a receipt must have been written.
+    """
+
+    def is_old_result(record: KvRecord) -> bool:
+        row = _row(record.value)
+        return row is None or (row[0] < now_ms and not is_unfinished(group.machine, row[5:]))
+
+    def is_old_receipt(record: KvRecord) -> bool:
+        row = codec.show_value(record.value, "receipt", record.key)
+        return record.mod_revision <= revision and not is_unfinished(group.machine, row)
+
+    forgotten = 0
+    for namespace, is_old in ((NAMESPACE, is_old_result), (RECEIPTS, is_old_receipt)):
+        start = ""
+        while page := group.machine.kv_range(start=start, ns=namespace, limit=PAGE_ROWS):
+            if deletes := [commands.delete(row.key, namespace) for row in page if is_old(row)]:
+                await group.propose(commands.txn([], deletes), 64 * len(deletes), CALL_S)
+                forgotten += len(deletes)
+            start = page[-1].key + "\0"
+            await asyncio.sleep(PAUSE_S)
     return forgotten

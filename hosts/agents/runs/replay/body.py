@@ -7,7 +7,7 @@ import inspect
 import sys
 from collections import Counter
 from collections.abc import Callable, Coroutine, Generator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import lru_cache, partial
 from hashlib import blake2b
 from pathlib import Path
@@ -22,6 +22,8 @@ from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.overload_errors import BreakerTimeout, OverloadTimeout
 from quorate.core.typed.results import answer_reader
 from quorate.core.typed.type_hints import call_signature
+from quorate.core.version import SAFE_DEFAULTS_VERSION
+from quorate.hosts.agents.runs.body_calls import BodyCalls
 from quorate.hosts.agents.runs.call_scopes import BodyScope
 from quorate.hosts.agents.runs.old_runs import skips_needless_timers
 from quorate.hosts.agents.runs.replay.asyncio_internals import check_asyncio
@@ -51,6 +53,8 @@ from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:
+    from quorate.core.group.transport import GroupTransport
+    from quorate.core.machine.machine import Machine
     from quorate.hosts.agents.runs.output import EventChannel
     from quorate.hosts.model.classes import AgentClass, Method
 
@@ -147,6 +151,12 @@ class Body:
         self.sequencer.scheduler.on_task_error = self._on_task_error
         self._refusals = 0
         self.calls = BodyScope(self, run, rows)
+        self._plain_calls: AbstractContextManager[object] = nullcontext()
+
+    def record_plain_calls(self, machine: Machine, group: GroupTransport | None) -> None:
+        """Call this before `start`. A dry run has no group."""
+        if machine.command_version >= SAFE_DEFAULTS_VERSION:
+            self._plain_calls = BodyCalls(self.calls, group, self._run.owner(self.id), self._run.retry_id)
 
     def start(self, agent: object, around: AbstractContextManager[None]) -> asyncio.Future[Outcome]:
         """Start the method on `agent`, inside `around`, and return its outcome."""
@@ -172,7 +182,7 @@ class Body:
             return
         try:
             assert method.durable is not None
-            with around:
+            with around, self._plain_calls:
                 answer = await method.durable(agent, *args, **kwargs)
             if method.signature is not None:
                 method.signature.check_answer(answer)
@@ -275,7 +285,8 @@ class Body:
                 f"run {self.id!r} asks for step {name!r} twice: give each step a unique name, as "
                 f"in f'{name}/{{number}}'"
             )
-        self.check_call(name, call.fn, *call.args)
+        if not call.is_internal:
+            self.check_call(name, call.fn, *call.args)
         request = self.sequencer.request("step", name)
         request.call, request.context = call, outside_context()
         request.reader = answer_reader(call.fn)
@@ -333,9 +344,10 @@ class Body:
             row = await request
         except LimitExceeded as error:
             await self._refuse(error)
-        last_step.set(request.name)
-        if strand is not None:
-            strand.lineage.last_result = request.name
+        if not (request.call and request.call.is_implicit):
+            last_step.set(request.name)
+            if strand is not None:
+                strand.lineage.last_result = request.name
         if row.error is not None:
             error = error_of(row.error)
             self._raised[id(error)] = error, row.number

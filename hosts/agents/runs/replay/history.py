@@ -17,6 +17,7 @@ from quorate.hosts.agents.runs.rows import (
     AGAIN,
     BEGUN,
     FOREVER_MS,
+    OWN,
     UNDONE,
     StepRow,
     kind_of,
@@ -95,7 +96,8 @@ class History:
         """Finished steps that the body must ask for again, by the step before them."""
         for name, row in self.rows.items():
             if kind_of(name) == "step":
-                if row.version >= version and (row.number > self.retried or row.code != code):
+                is_required = row.version >= version and row.before != OWN
+                if is_required and (row.number > self.retried or row.code != code):
                     self._after.setdefault(row.before, set()).add(name)
             elif kind_of(name) != "cancel":
                 self._places[row.place] = name
@@ -328,6 +330,7 @@ class History:
             name: row
             for name, row in (self.unasked.items() if self.raced else ())
             if row.ended and self.is_strict(row) and kind_of(name) in ("step", "receive")
+            if row.before != OWN
         }
         if skipped:
             return (

@@ -23,7 +23,7 @@ from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
 from quorate.hosts.agents.runs.replay.task_failures import TaskFailures
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, BodyTask, digest, simple_text
 from quorate.hosts.agents.runs.replay.timeout import ReplayTimeout
-from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, Kind, StepRow, label
+from quorate.hosts.agents.runs.rows import CANCEL, FOREVER_MS, OWN, Kind, StepRow, label
 from quorate.hosts.agents.runs.steps import last_step
 from quorate.hosts.model.argument_checksum import checksum
 
@@ -166,6 +166,7 @@ class Sequencer:
         """Match a request of the body with its row, or queue it as new work."""
         scheduler, history, before = self.scheduler, self._history, last_step.get()
         strand, call = scheduler.current, request.call
+        before = OWN if call and call.is_implicit else before
         if strand is None:  # a task that bypassed the task factory
             strand = self._main
             scheduler.io_count += not scheduler.inside
