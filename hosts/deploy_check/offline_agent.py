@@ -148,7 +148,11 @@ class OfflineActivation:
             return None if found is None else found.methods.get(method)
 
         # A tell has no result, so the replay takes the same path without it.
-        present: dict[str, Any] = {"method_of": method_of, "tell": _ignore, "interceptor": proxy_interceptor}
+        present: dict[str, Any] = {
+            "method_of": method_of,
+            "tell": _ignore,
+            "interceptor": proxy_interceptor,
+        }
         present["own_loop"] = SimpleNamespace(call=operator.call)
         calls = _Absent(self._refuse, "calls an agent", common_name=_given_name, **present)
         agents = _Agents(classes, calls, self._refuse)

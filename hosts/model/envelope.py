@@ -126,7 +126,7 @@ _SHORT_BYTES: Final = 260
 
 _SHAPES: Final[dict[int, tuple[type | tuple[type, ...], ...]]] = {
     ASK: (int, int, str, int, str, bytes, str, int, list, int, (dict, type(None))),
-    REPLY: (int, int, bytes, bool),
+    REPLY: (int, int, bytes, (bool, int)),
     ERROR: (int, int, list),
     MOVED: (int, int, str, int),
     RETURNED: (int, str, int, list),

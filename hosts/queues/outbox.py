@@ -8,10 +8,9 @@ leader sends it for whatever remains. A job stays in the outbox while its queue 
 from __future__ import annotations
 
 import asyncio
-import types
-from collections.abc import Mapping
 import heapq
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+import types
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -20,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 from quorate.core import codec
 from quorate.core.background_calls import until_answered
 from quorate.core.errors import NoQuorum, QuorateError, Refused, UsageError
+from quorate.core.group.fingerprints import attempting
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
@@ -30,7 +30,6 @@ from quorate.hosts.agents.messaging.options import DELIVERIES
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
 from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
 from quorate.hosts.model.leader_task import LeaderTask
-from quorate.core.group.fingerprints import attempting
 from quorate.hosts.model.repeated_attempts import repeated_work
 from quorate.hosts.model.turn import PendingCommit, Turn, current_turn
 from quorate.hosts.queues import checks

@@ -26,7 +26,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.fence import current_fence, refuse_if_lost, write_in_flight
-from quorate.core.group.fingerprints import current_attempt, FINGERPRINT, is_reused, reuse_error
+from quorate.core.group.fingerprints import FINGERPRINT, current_attempt, is_reused, reuse_error
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages

@@ -40,7 +40,9 @@ WRITES: Final = (
 class BodyCalls(RepeatedWork):
     """One execution of a body."""
 
-    def __init__(self, scope: BodyScope, group: GroupTransport | None, owner: str, retry_id: str) -> None:
+    def __init__(
+        self, scope: BodyScope, group: GroupTransport | None, owner: str, retry_id: str
+    ) -> None:
         super().__init__(owner, "")
         self.scope, self._group, self._retry_id = scope, group, retry_id
 

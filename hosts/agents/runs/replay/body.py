@@ -156,7 +156,9 @@ class Body:
     def record_plain_calls(self, machine: Machine, group: GroupTransport | None) -> None:
         """Call this before `start`. A dry run has no group."""
         if machine.command_version >= SAFE_DEFAULTS_VERSION:
-            self._plain_calls = BodyCalls(self.calls, group, self._run.owner(self.id), self._run.retry_id)
+            self._plain_calls = BodyCalls(
+                self.calls, group, self._run.owner(self.id), self._run.retry_id
+            )
 
     def start(self, agent: object, around: AbstractContextManager[None]) -> asyncio.Future[Outcome]:
         """Start the method on `agent`, inside `around`, and return its outcome."""

@@ -1,0 +1,353 @@
+"""The plain calls of handlers, steps and bodies take effect once, with no option."""
+
+import asyncio
+import time
+from collections import Counter
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.group.namespaces import RECEIPTS
+from quorate.hosts.agents.runs import call_scopes, executor
+from quorate.hosts.agents.runs.replay.body import Body
+from quorate.hosts.agents.state import deduplication
+from quorate.hosts.model.repeated_attempts import RepeatedWork
+from tests.async_tests import run_test
+from tests.hosts.agents.runs.hosts import pause
+from tests.scenarios import FAST
+
+HERE = {}
+TURNS = Counter()
+ONCE = {"ask": 2, "pending": 1, "tell": 2, "nested": 1, "put": 3, "publish": 1}
+
+
+class Wallet(quorate.Agent):
+    async def add(self, key, padding=0):
+        await self.state.update(key, lambda count: count + 1, default=0)
+        return "x" * padding or await self.state.get(key)
+
+    async def read(self, key, padding=0):
+        TURNS[key] += 1
+        return "x" * padding or await self.state.get(key, default=0)
+
+    async def add_if_open(self, key):
+        TURNS["polls"] += 1
+        return TURNS["polls"] > 3 and await self.add(key)
+
+    async def forward(self, key):
+        return await self.agents.get(Wallet, "wallet").add(key)
+
+    async def hang(self):
+        await pause(20)
+
+    async def own_id(self):
+        return quorate.request_id.get()
+
+
+class Flow(quorate.Agent):
+    @quorate.durable
+    async def go(self):
+        return await HERE["body"](self)
+
+    @quorate.durable
+    async def order(self):
+        TURNS["orders"] += 1
+        if TURNS["orders"] == 1:
+            raise ValueError("the bank is down")
+
+
+@pytest.fixture(autouse=True)
+def clean():
+    HERE.clear()
+    TURNS.clear()
+
+
+@asynccontextmanager
+async def cluster_of(count=1):
+    async with VirtualCluster.local(count, **FAST) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Wallet)
+            host.agents.register(Flow)
+            await host.agents.ready()
+        yield cluster, cluster.hosts["a"]
+
+
+async def make_calls(via):
+    wallet = via.agents.get(Wallet, "wallet")
+    assert sorted(await asyncio.gather(wallet.add("ask"), wallet.add("ask"))) == [1, 2]
+    wallet.tell.add("tell")
+    wallet.tell.add("tell")
+    pending = wallet.ask.read("tell")
+    assert await wallet.read("tell") == await pending == 2, "an ask follows the earlier tells"
+    assert await wallet.ask.add("pending") == 1
+    await via.agents.get(Wallet, "facade").forward("nested")
+    await via.queue("mail").put("receipt")
+    await via.queue("mail").put_many(["receipt", "receipt"])
+    assert (await via.topic("news").publish("paid", 1)).token
+
+
+async def effects(host):
+    """Count the effects. Taking the jobs lets their queue forget them."""
+    await pause(1)
+    wallet = host.agents.get(Wallet, "wallet")
+    found = {key: await wallet.read(key) for key in ("ask", "pending", "tell", "nested")}
+    TURNS["put"] += len([job async for job in host.queue("mail", ttl=1).take(wait=False)])
+    return {**found, "put": TURNS["put"], "publish": (await host.topic("news").info())["messages"]}
+
+
+async def a_day_passes(host):
+    """Forget what a day would, and return how many results and receipts remain."""
+    await pause(17)
+    group = host.runtime.group
+    await deduplication.forget_old(group, group.time.now_ms() + 86_400_000, group.machine.revision)
+    return sum(len(group.machine.kv_range(ns=ns)) for ns in (deduplication.NAMESPACE, RECEIPTS))
+
+
+async def handle_twice(via, handler):
+    """Run a handler for one job, and let its first attempt fail at its end."""
+    attempts = []
+
+    async def attempt(_):
+        attempts.append(await handler(len(attempts)))
+        if len(attempts) == 1:
+            raise ConnectionError("the ledger is down")
+
+    worker = asyncio.create_task(via.queue("work").work(attempt))
+    await (await via.queue("work").put(None))
+    worker.cancel()
+    return attempts
+
+
+@pytest.mark.parametrize("kind", ["job", "group"])
+async def test_a_dead_letter_that_is_retried_a_day_later_repeats_nothing(kind):
+    async with cluster_of() as (_, host):
+        attempts = []
+
+        async def handle(_):
+            await make_calls(host)
+            attempts.append(None)
+            if len(attempts) < 3:
+                raise ConnectionError("the ledger is down")
+
+        queue, topic = host.queue("work", retry=2), host.topic("work")
+        job = await queue.put(1)
+        await topic.publish("paid", 1)
+        source = queue if kind == "job" else topic.watch(group="g", after=0, retry=2)
+        worker = asyncio.create_task(source.work(handle))
+        await pause(3)
+        assert len(attempts) == 2 and await effects(host) == ONCE
+        assert await a_day_passes(host)
+        await (job.retry() if kind == "job" else topic.retry((await topic.dead_letters())[0].id))
+        assert await effects(host) == ONCE and len(attempts) == 3
+        assert await a_day_passes(host) == 0
+        worker.cancel()
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "bug"),
+    [
+        (RepeatedWork, "is_current", lambda _: False),
+        (deduplication, "is_unfinished", lambda *_: False),
+    ],
+)
+def test_that_test_finds_a_repeat(monkeypatch, owner, name, bug):
+    monkeypatch.setattr(owner, name, bug)
+    with pytest.raises(AssertionError):
+        run_test(test_a_dead_letter_that_is_retried_a_day_later_repeats_nothing, kind="job")
+
+
+async def test_a_retried_handler_loses_no_new_call_and_reads_afresh():
+    async with cluster_of() as (_, host):
+        wallet = host.agents.get(Wallet, "wallet")
+
+        async def handler(attempt):
+            before = await wallet.read("path 0")
+            await wallet.add(f"path {attempt}")
+            for _ in range(1 + attempt):
+                await wallet.add("more")
+            while not await wallet.add_if_open("polled"):
+                await pause(0.1)
+            await wallet.options(delivery="at_most_once").add("named")
+            await wallet.options(request_id="own").add("own", attempt)
+            return before, await wallet.own_id(), len(await wallet.add("large", 2 << 20))
+
+        assert await handle_twice(host, handler) == [(0, "", 2 << 20), (1, "", 2 << 20)]
+        expected = {
+            "path 0": 1,
+            "path 1": 1,
+            "more": 2,
+            "polled": 1,
+            "named": 2,
+            "own": 1,
+            "large": 1,
+        }
+        assert {key: await wallet.read(key) for key in expected} == expected
+
+
+async def test_a_handler_starts_a_run_again_only_after_it_has_failed():
+    async with cluster_of() as (_, host):
+        await handle_twice(host, lambda _: host.agents.get(Flow, "flow").order())
+        assert TURNS["orders"] == 2
+
+
+async def test_a_handler_retries_the_failed_job_that_it_awaits_and_keeps_its_result():
+    async with cluster_of() as (_, host):
+        parts = host.queue("parts", retry=1, ttl=1)
+
+        async def part(_):
+            TURNS["parts"] += 1
+            return 6 // (TURNS["parts"] - 1)
+
+        async def handler(attempt):
+            await pause(5 * attempt)  # the queue forgets the job
+            return await (await parts.put(None))
+
+        worker = asyncio.create_task(parts.work(part))
+        assert await handle_twice(host, handler) == [6, 6] and TURNS["parts"] == 2
+        worker.cancel()
+
+
+async def test_a_new_group_with_an_old_name_repeats_its_calls():
+    async with cluster_of() as (_, host):
+        wallet, topic = host.agents.get(Wallet, "wallet"), host.topic("work")
+        await topic.publish("paid", 1)
+        for count in (1, 2):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(2):
+                    await topic.watch(group="g", after=0).work(lambda _: wallet.add("seen"))
+            assert await wallet.read("seen") == count
+            await topic.forget("g")
+
+
+async def start(host, body, on="a"):
+    HERE["body"] = body
+    flow = await host.agents.start(Flow, "flow", hints={"host": on})
+    return await host.runs.start(flow.go())
+
+
+async def test_a_step_repeats_nothing_in_later_attempts_or_after_a_retry_a_day_later():
+    async with cluster_of() as (_, host):
+
+        async def work():
+            await make_calls(host)
+            TURNS["attempts"] += 1
+            if TURNS["attempts"] < 3:
+                raise ConnectionError("the ledger is down")
+
+        run = await start(host, lambda _: quorate.step("work", work, retry=2, timeout=30))
+        with pytest.raises(ConnectionError):
+            await run
+        assert await effects(host) == ONCE and await a_day_passes(host)
+        await run.retry()
+        await run
+        assert await effects(host) == ONCE and await a_day_passes(host) == 0
+
+
+async def make_writes(host):
+    kv, store = host.kv, host.store("cart")
+    await kv.put("gone", 1)
+    results = [
+        await kv.increment("count"),
+        await kv.delete("gone"),
+        await kv.update("doubled", lambda value: value * 2, default=1),
+        await kv.txn(
+            quorate.Then(quorate.put("k", [1]), quorate.get("k"), quorate.get_prefix("k"))
+        ),
+        bool(await store.delete("missing")),
+        (await store.put("time", time.perf_counter())).version,
+        (await store.pn_counter("clicks").increment()).dot,
+        (await store.events("log").append("paid")).event,
+    ]
+    with pytest.raises(quorate.CompareFailed):
+        await kv.cas("gone", 2, version=7)
+    return results
+
+
+async def test_a_replayed_body_repeats_no_call_and_no_write():
+    async with cluster_of(3) as (cluster, host):
+        seen = []
+
+        async def body(agent):
+            here = cluster.hosts[agent.host_id]
+            await make_calls(here)
+            seen.append(await make_writes(here))
+            await quorate.receive("go on")
+
+        run = await start(host, body, on="b")
+        await pause(2)
+        assert len(host.runtime.group.machine.kv_range(ns=deduplication.NAMESPACE)) == 1, "nested"
+        await effects(host)
+        await a_day_passes(host)
+        await host.kv.put("gone", "back")
+        await cluster.kill("b")
+        await run.send("go on", retry=9, timeout=30)
+        await run
+        assert await effects(host) == ONCE and seen[0] == seen[1]
+        assert [await host.kv.get(key) for key in ("count", "doubled", "gone")] == [1, 2, "back"]
+        assert await host.store("cart").events("log").version() == 1
+
+
+def test_that_test_finds_an_unrecorded_call(monkeypatch):
+    monkeypatch.setattr(Body, "record_plain_calls", lambda *_: None)
+    with pytest.raises(AssertionError):
+        run_test(test_a_replayed_body_repeats_no_call_and_no_write)
+
+
+async def test_a_run_without_records_makes_its_calls_at_most_once_more(monkeypatch):
+    async with cluster_of(3) as (_, host):
+
+        async def body(agent):
+            wallet = agent.agents.get(Wallet, "wallet")
+            for name in ("first", "second"):
+                await asyncio.gather(wallet.add(name), wallet.ask.read(name))
+                wallet.tell.add(f"{name} tell")
+                await quorate.step(name, pause, 0)
+                await quorate.receive(name, timeout=99)
+
+        with monkeypatch.context() as before_upgrade:
+            before_upgrade.setattr(Body, "record_plain_calls", lambda *_: None)
+            run = await start(host, body)
+            await pause(2)
+        for place, name in (("b", "first"), ("a", "unused"), ("b", "second")):
+            await host.agents.move("flow", place)
+            await run.send(name)
+            await pause(2)
+        await run
+        wallet, keys = (
+            host.agents.get(Wallet, "wallet"),
+            ("first", "first tell", "second", "second tell"),
+        )
+        assert [await wallet.read(key) for key in keys] == [2, 2, 1, 1]
+
+
+async def test_no_size_and_no_number_of_asks_fails_a_run(monkeypatch):
+    monkeypatch.setattr(executor, "STEPS_MAX", 3)
+    monkeypatch.setattr(call_scopes, "IMPLICIT_CALLS_MAX", 20)
+    monkeypatch.setattr(deduplication, "REQUESTS_BYTES_MAX", 1)
+    async with cluster_of(2) as (_, host):
+
+        async def body(agent):
+            wallet = agent.agents.get(Wallet, "wallet")
+            assert len(await wallet.add("large", 2 << 20)) == 2 << 20
+            assert len(await wallet.read("any", 900_000)) == 900_000
+            while await wallet.add("polls") < 30:
+                await pause(0.01)
+            await quorate.step("last", pause, 0)
+            await quorate.receive("go on")
+
+        run = await start(host, body)
+        await pause(5)
+        await host.agents.move("flow", "b")
+        await run.send("go on")
+        await run
+        wallet = host.agents.get(Wallet, "wallet")
+        assert [await wallet.read("large"), await wallet.read("polls"), TURNS["any"]] == [1, 30, 1]
+
+
+async def test_a_recorded_ask_keeps_its_deadline():
+    async with cluster_of() as (_, host):
+        run = await start(host, lambda _: host.agents.get(Wallet, "wallet").hang())
+        with pytest.raises(quorate.OutcomeUnknown, match="deadline"):
+            await asyncio.wait_for(run, 15)
