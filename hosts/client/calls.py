@@ -57,7 +57,7 @@ from quorate.hosts.model.message import (
     WAIT_S,
     WAITING_BYTES_MAX,
 )
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT, RETRY_ID
 from quorate.hosts.model.signatures import Signature, read_answer
 
 Call = tuple[str, str, Args, Named, "Named | None"]
@@ -188,7 +188,12 @@ class RemoteCalls:
         travel = {key: value for key, value in options.items() if key not in KEPT_HERE}
         host = self._link.connection
         if OWNER in travel and host and host.command_version < SAFE_DEFAULTS_VERSION:
-            travel = {key: travel[key] for key in travel.keys() - {OWNER, IMPLICIT, RECEIPT}}
+            if travel.pop(IMPLICIT, None):  # such a host would keep the result of a read
+                del travel["request_id"]
+            if RETRY_ID in travel:
+                travel["request_id"] = travel.pop(RETRY_ID)
+            del travel[OWNER]
+            travel.pop(RECEIPT, None)
         wait_s = travel.pop(WAIT_S, 0)
         if travel.pop(PATIENT, False):
             travel[PATIENT_OPTION] = int(1000 * min(max(0, wait_s), TIMEOUT_MAX_S))

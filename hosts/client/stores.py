@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from quorate.consistency.replica.definitions import check_store_name
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.options import Defaults
-from quorate.consistency.store.receipts import IssuedToken, Entry, NothingDeleted, Receipt
+from quorate.consistency.store.receipts import Entry, IssuedToken, NothingDeleted, Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
-from quorate.consistency.store.tokens import Past, check_shape
+from quorate.consistency.store.tokens import check_shape
 from quorate.consistency.store.typed_store import TypedStore
 from quorate.core import typed
 from quorate.core.acting_instance import refuse_if_replaced
@@ -28,7 +28,6 @@ from quorate.core.errors import (
     SessionLost,
     StaleReplica,
     Timeout,
-    Unavailable,
     UsageError,
 )
 from quorate.hosts.client.connection import NEW_GROUP

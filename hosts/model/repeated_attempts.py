@@ -43,6 +43,8 @@ OWNER: Final = "owner"
 IMPLICIT: Final = "implicit"
 """The option of an ask whose request ID was derived. Its result is stored only if it had an effect.
 """
+RETRY_ID: Final = "retry_id"
+"""With `IMPLICIT` and `retry=`: the generated ID under which any other result is stored."""
 RECEIPT: Final = "receipt"
 """The option of a tell that holds the key of its receipt."""
 RELEASE_AFTER_S: Final = 15.0
@@ -139,14 +141,15 @@ class RepeatedWork(Attempt):
         if "request_id" in options:
             return {**options, OWNER: self.owner}
         id_ = self._claim(f"ask {method} {agent}", arguments_digest(args, kwargs, method))
-        return {**options, OWNER: self.owner, IMPLICIT: 1, "request_id": id_}
+        implicit = {} if options.get("delivery") else {IMPLICIT: 1}
+        return {**options, **implicit, OWNER: self.owner, "request_id": id_}
 
     async def follow_ask(self, options: Options, answer: Awaitable[Any], ask: _Ask) -> Any:
         """Return the answer to an ask that has these options, and note whether it had an effect."""
         has_effect = True
         try:
             value = await answer
-            has_effect = bool(ask.flags & HAS_EFFECT)
+            has_effect = IMPLICIT not in options or bool(ask.flags & HAS_EFFECT)
             return value
         except Exception as error:
             has_effect = isinstance(error, RunStarted)

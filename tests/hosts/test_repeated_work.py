@@ -171,6 +171,8 @@ async def test_a_retried_handler_loses_no_new_call_and_reads_afresh():
                 await pause(0.1)
             await wallet.options(delivery="at_most_once").add("named")
             await wallet.options(request_id="own").add("own", attempt)
+            assert await wallet.options(retry=3).own_id()
+            assert await wallet.options(retry=3).read(f"path {attempt}") == 1
             return before, await wallet.own_id(), len(await wallet.add("large", 2 << 20))
 
         assert await handle_twice(host, handler) == [(0, "", 2 << 20), (1, "", 2 << 20)]

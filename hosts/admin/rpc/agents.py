@@ -30,7 +30,7 @@ from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import FOLLOWS, PATIENT, WAIT_S
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT, RETRY_ID
 from quorate.hosts.model.signatures import PASS_THROUGH
 
 METHOD_CHARS_MAX: Final = 256
@@ -42,7 +42,7 @@ OPTIONS: Final = {
     },
     **dict.fromkeys(("timeout", "kept_s", "method_s"), CHECKS["timeout"]),
     **dict.fromkeys(("after", STREAM, GUARANTEED, FOLLOWS, IMPLICIT), CHECKS["after"]),
-    **dict.fromkeys((RESENT, RECEIPT), CHECKS["request_id"]),
+    **dict.fromkeys((RESENT, RECEIPT, RETRY_ID), CHECKS["request_id"]),
     OWNER: str,
 }
 """Validators for the options of one attempt. `method_s` is the method's declared duration."""

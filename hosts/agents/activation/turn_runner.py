@@ -31,7 +31,7 @@ from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import HAS_EFFECT, MIN_VERSION, NO_ARGUMENTS, Message
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RepeatedWork
+from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RETRY_ID, RepeatedWork
 from quorate.hosts.model.turn import (
     COMMITTING,
     ENDED,
@@ -251,7 +251,7 @@ async def _run_traced(
 ) -> Any:
     """Run the method with the message's context, and without context left by earlier turns."""
     carried = options.get(CARRIED)
-    id_ = "" if IMPLICIT in options else str(options.get("request_id", ""))
+    id_ = str(options.get(RETRY_ID if IMPLICIT in options else "request_id", ""))
     if not (carried or id_ or in_use()):
         with _attempt_of(activation, options):
             return await run_method(activation, turn, message, method)
@@ -302,6 +302,9 @@ async def run_method(
                 fingerprint = check_request(activation, message, method, first)
             if first is not None:
                 message.flags |= is_implicit and HAS_EFFECT
+            elif retry_id := message.options.get(RETRY_ID):
+                first = await activation.state.once().find(retry_id, message, names, until)
+            if first is not None:
                 return first.value
 
     if method is None:
@@ -325,7 +328,9 @@ async def run_method(
         value = isolated_answer(value, f"agent {activation.name!r}, {message.method}")
     if is_implicit and _has_effect(turn):
         message.flags |= HAS_EFFECT
-    if request_id is not None and (not is_implicit or message.flags & HAS_EFFECT):
+    elif is_implicit and request_id and message.options:
+        request_id = message.options.get(RETRY_ID)
+    if request_id is not None:
         await activation.state.once().keep(request_id, value, turn, fingerprint)
     if turn.buffer is not None or turn.marks:
         has_waited = turn.earlier_commit or message.came_at < activation.sharing.last_ended_at

@@ -28,7 +28,7 @@ from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import PATIENT, WAIT_S
-from quorate.hosts.model.repeated_attempts import RepeatedWork, repeated_work
+from quorate.hosts.model.repeated_attempts import IMPLICIT, RETRY_ID, RepeatedWork, repeated_work
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
@@ -271,6 +271,8 @@ class AskRetries:
         if "request_id" not in sent and options.get("delivery") != "at_least_once":
             sent["request_id"] = f"{self._rng.getrandbits(120):030x}"
             sent["kept_s"] = (options.get("timeout") or self._timeout_s) + KEPT_AFTER_S
+        elif IMPLICIT in sent:
+            sent[RETRY_ID] = f"{self._rng.getrandbits(120):030x}"
         return sent
 
     async def _repeat(

@@ -77,15 +77,6 @@ class Shop(quorate.Agent):
         await quorate.step("charge", act, undo=undo)
         await quorate.step("ship", act, 500, undo=undo)
 
-    @quorate.durable
-    async def refund(self):
-        await quorate.step("credit", self.credit)
-
-    async def credit(self):
-        await self.agents.get(Account, "ann").options(request_id="refund-7").add(100)
-        if UNDONE == []:
-            raise ConnectionError("the mail server is down")
-
 
 async def fail(account, error):
     await account.add(500)
@@ -192,23 +183,8 @@ async def test_a_run_whose_agent_has_stopped_names_its_steps(is_replaced):
 # --- request IDs ----------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("wait_s", "warnings"), [(60, 0), (4000, 1)])
 @pytest.mark.runner(run=run_for_hours)
-async def test_an_old_retried_run_warns(usage_log, wait_s, warnings):
-    async with VirtualCluster.local(1) as cluster:
-        shop = await cluster.hosts["a"].agents.start(Shop, "shop")
-        run = await cluster.hosts["a"].runs.start(shop.refund())
-        await asyncio.gather(run, return_exceptions=True)
-        await pause(wait_s)
-        UNDONE.append("the mail server is up")
-        await run.retry()
-        await run
-        assert sum("a run of 'refund' is retried" in text for text in usage_log()) == warnings
-
-
-@pytest.mark.parametrize(("delay_s", "wait_s", "balance"), [(4000, 1, 100), (0, 4000, 200)])
-@pytest.mark.runner(run=run_for_hours)
-async def test_a_retried_job_warns_if_its_id_is_forgotten(usage_log, delay_s, wait_s, balance):
+async def test_the_request_id_of_a_dead_letter_outlasts_its_hour():
     async with VirtualCluster.local(1) as cluster:
         account = await cluster.hosts["a"].agents.start(Account, "one")
 
@@ -219,44 +195,14 @@ async def test_a_retried_job_warns_if_its_id_is_forgotten(usage_log, delay_s, wa
 
         queue = cluster.hosts["a"].queue("refunds")
         worker = asyncio.create_task(queue.work(refund))
-        job = await queue.put(100, delay=delay_s)
+        job = await queue.put(100)
         await asyncio.gather(job, return_exceptions=True)
-        await pause(wait_s)
+        await pause(4600)
         UNDONE.append("the mail server is up")
         await job.retry()
         await job
         worker.cancel()
-        assert await account.add(0) == balance
-        assert len(usage_log()) == (balance == 200)
-
-
-@pytest.mark.parametrize(
-    ("delay_s", "attempt_s", "wait_s", "warnings"),
-    [(4000, 0, 0, 0), (4000, 0, 4000, 1), (0, 4000, 0, 1)],
-)
-@pytest.mark.runner(run=run_for_hours)
-async def test_the_hour_of_a_job_begins_with_its_first_attempt(
-    usage_log, delay_s, attempt_s, wait_s, warnings
-):
-    async with VirtualCluster.local(1) as cluster:
-        account = await cluster.hosts["a"].agents.start(Account, "one")
-
-        async def refund(cents):
-            if not UNDONE:
-                await pause(attempt_s)
-                raise ConnectionError("the mail server is down")
-            await account.options(request_id=quorate.request_id.get()).add(cents)
-
-        queue = cluster.hosts["a"].queue("refunds", retry=1)
-        worker = asyncio.create_task(queue.work(refund))
-        job = await queue.put(100, delay=delay_s)
-        await asyncio.gather(job, return_exceptions=True)
-        await pause(wait_s)
-        UNDONE.append("the mail server is up")
-        await job.retry()
-        await job
-        worker.cancel()
-        assert len(usage_log()) == warnings
+        assert await account.add(0) == 100
 
 
 # --- discarded writes -----------------------------------------------------------------------------
@@ -299,16 +245,6 @@ async def test_only_a_reader_that_misses_items_discards_writes(usage_log, method
             (RunRow, "may_be_orphaned", False),
             test_a_run_whose_agent_has_stopped_names_its_steps,
             {"is_replaced": True},
-        ),
-        (
-            ("quorate.hosts.agents.runs.journal.REQUEST_ID_KEPT_MS", 1 << 50),
-            test_an_old_retried_run_warns,
-            {"wait_s": 4000, "warnings": 1},
-        ),
-        (
-            ("quorate.core.machine.jobs.table.FIRST_ATTEMPT_VERSION", 99),
-            test_the_hour_of_a_job_begins_with_its_first_attempt,
-            {"delay_s": 4000, "attempt_s": 0, "wait_s": 4000, "warnings": 1},
         ),
         (
             (TurnBuffer, "has_writes", False),

@@ -73,6 +73,7 @@ async def starts_once(form):
         await replay(host, 3)
         assert await run == "x"
         assert EVENTS == ["begin x", "x"]
+        assert len(children_of(host)) == 1
         [child] = children_of(host)
         assert child.describe()["parent"] == "p"
         entries = (await run.timeline())["entries"]
