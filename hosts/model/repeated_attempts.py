@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from contextvars import Token
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
@@ -87,24 +86,26 @@ class RepeatedWork(Attempt):
     """Whether one of its calls has had an effect, in this attempt or an earlier one."""
     is_over = False
     """Its calls are then ordinary ones. So are all calls during a rolling upgrade."""
-    _token: Token[Attempt | None]
+    _outer: Attempt | None = None
 
     def __init__(self, owner: str, part: object) -> None:
         super().__init__(owner, part)
         self.owner = owner
+        self._part = part
         self.storing: list[asyncio.Task[None]] = []
         """The tells that may not be stored yet."""
         self._turn = current_turn.get()
         self._counts: dict[str, int] = {}
 
     def __enter__(self) -> Self:
-        self._token = current_attempt.set(self)
+        self._outer = current_attempt.get()
+        current_attempt.set(self)
         return self
 
     def __exit__(self, *_: object) -> None:
         self.is_over = True
-        with suppress(ValueError):  # the coroutine is being closed from another context
-            current_attempt.reset(self._token)
+        if current_attempt.get() is self:  # a coroutine can be closed from another context
+            current_attempt.set(self._outer)
 
     def is_current(self) -> bool:
         """Return False in a task that has outlived the attempt, or belongs to another turn."""
@@ -121,7 +122,7 @@ class RepeatedWork(Attempt):
         return self.identify().hex()
 
     def _claim(self, recipient: str, content: str) -> str:
-        text = f"{self._work}{recipient}\0{content}".encode(errors="surrogatepass")
+        text = f"{self.owner}\0{self._part}\0{recipient}\0{content}".encode(errors="surrogatepass")
         stem = blake2b(text, digest_size=12).hexdigest()
         count = self._counts[stem] = self._counts.get(stem, 0) + 1
         return f"{stem}-{count}"
@@ -138,11 +139,13 @@ class RepeatedWork(Attempt):
         self, agent: str, method: str, args: tuple[Any, ...], kwargs: Options, options: Options
     ) -> Options:
         """Return the options with which to send an ask."""
-        if "request_id" in options:
-            return {**options, OWNER: self.owner}
-        id_ = self._claim(f"ask {method} {agent}", arguments_digest(args, kwargs, method))
-        implicit = {} if options.get("delivery") else {IMPLICIT: 1}
-        return {**options, **implicit, OWNER: self.owner, "request_id": id_}
+        sent = {**options, OWNER: self.owner}
+        if "request_id" not in options:
+            content = arguments_digest(args, kwargs, method)
+            sent["request_id"] = self._claim(f"ask {method} {agent}", content)
+            if "delivery" not in options:
+                sent[IMPLICIT] = 1
+        return sent
 
     async def follow_ask(self, options: Options, answer: Awaitable[Any], ask: _Ask) -> Any:
         """Return the answer to an ask that has these options, and note whether it had an effect."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from quorate.core.background_calls import BackgroundWork, call_context, resend
 from quorate.core.errors import RunStarted, UsageError
-from quorate.core.fence import unfenced
+from quorate.core.fence import current_fence, unfenced
 from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
@@ -118,7 +118,8 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         def attempt(timeout: float | None) -> Awaitable[Any]:
             return self._ask_once(args, with_timeout(options, timeout, work))
 
-        return unfenced(resend)(attempt, timeout=(options or {}).get("timeout"))
+        send = resend if current_fence.get() is None else unfenced(resend)
+        return send(attempt, timeout=(options or {}).get("timeout"))
 
     async def _ask_once(self, args: Args, options: Named | None) -> Any:
         calls, name, method, _ = self._to
