@@ -32,8 +32,6 @@ HAS_EFFECT: Final = 2
 HELD: Final = "held"
 """The option of a tell that waited for a shared commit. It may exceed `mailbox_messages_max`,
 because it arrives in a burst that its sender did not cause."""
-TOLD: Final = "told"
-"""The option of an ask that is an attempt of a guaranteed tell."""
 FOLLOWS: Final = "follows"
 """The option of a guaranteed tell that was sent before the previous one was acknowledged. It is
 that tell's number, or 0 once that tell has been handled."""

@@ -16,7 +16,6 @@ from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import is_stoppable
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import TOLD
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -56,7 +55,7 @@ class CallDeadlines:
             self._keepalive.watch(activation, message)
         if method is None:
             return True
-        if method.streams and TOLD in options:  # nobody reads its items
+        if method.streams and options.get(GUARANTEED, 0) > 1:  # a tell's number, so nobody reads
             return True
         if method.durable is None and (method.streams != (STREAM in options) or "after" in options):
             how = "returns a stream: read it with `async for`"

@@ -66,7 +66,6 @@ from quorate.hosts.model.message import (
     BEHIND,
     MESSAGE_BYTES,
     MIN_VERSION,
-    TOLD,
     WAITING_BYTES_MAX,
     Sender,
 )
@@ -203,7 +202,6 @@ class GuaranteedSender:
             return
         retry: Retry = options.get("retry") or RETRY
         sent = tracing.along({name: options[name] for name in SENT if name in options}) or {}
-        sent[TOLD] = True
         if known.starts is not None:
             sent[KNOWN] = ProxyTypeInfo(None, known.starts, kind=known.kind)
         if is_once:
