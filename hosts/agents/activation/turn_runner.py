@@ -311,7 +311,7 @@ async def run_method(
         assert message.work is not None
         value: Any = await message.work(activation.agent)
     else:
-        value = _call(activation, turn, method)
+        value = call_method(activation, turn, method)
         if method.waits:
             value = await value
         if method.signature is not None and message.kind == "ask":
@@ -361,7 +361,7 @@ def check_request(
     return fingerprint
 
 
-def _call(activation: Activation, turn: Turn, method: Method) -> Any:
+def call_method(activation: Activation, turn: Turn, method: Method) -> Any:
     """Decode the arguments, and return what the method's function returns for them."""
     message = turn.message
     if method.durable is None:

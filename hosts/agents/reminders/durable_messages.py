@@ -27,9 +27,8 @@ from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield
 from quorate.core.tracing import CARRIED
-from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, activation_of
-from quorate.hosts.agents.activation.turn_runner import check_request
+from quorate.hosts.agents.activation.turn_runner import call_method, check_request
 from quorate.hosts.agents.messaging.dead_letters import (
     DeadLetter,
     RetryableLetter,
@@ -125,8 +124,6 @@ class DurableMessages(Deliveries):
         super().__init__(context, this_host)
         self._binding = directory.lookup
         self._start = start
-        self._handled: list[str] = []
-        """Rows to be deleted. From command version 12, the commit of their turn does that."""
         self._lines: dict[str, _Line] = {}
         self._handling: dict[str, Turn] = {}
         """The key of a message whose method has returned -> its turn, until the commit ends."""
@@ -144,7 +141,7 @@ class DurableMessages(Deliveries):
         if changes:
             for name, record, _ in changes:
                 if record is None and name in self.schedule:  # a message may start it again
-                    self._spawn(self._tidy_messages(name), "start an agent for its messages")
+                    self._spawn(self._tidy_messages(f"{name}*"), "start an agent for its messages")
             self._follow_bindings(changes, AGENT_MESSAGES)
         for prefix, keys in groupby(message_keys, line_of):
             name, arrived = target_of(prefix), sorted(keys)
@@ -382,7 +379,7 @@ class DurableMessages(Deliveries):
                 f"the agent has no method {message.method!r}; waiting for a deployment that adds it"
             )
         else:
-            await _call_method(turn, agent, key, message)
+            await _run_tell(turn, key, message)
         buffer.add_row(AGENT_MESSAGES, key, None)
         self._handling[key] = turn
         if activation.host.now() - turn.started_at > SLOW_S:
@@ -401,10 +398,6 @@ class DurableMessages(Deliveries):
         if self.schedule.has(delivery):
             self._cut(key)
         elif had:
-            if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:
-                self._handled.append(key)
-            if len(self._handled) >= HANDLED_ROWS:
-                self._forget_handled()
             if (line := self._lines.get(line_of(key))) and delivery in line.queued:
                 line.queued.remove(delivery)
             self._fill(delivery.name, line_of(key))
@@ -420,9 +413,7 @@ class DurableMessages(Deliveries):
     # --- cleanup ----------------------------------------------------------------------------------
 
     def on_beat(self) -> None:
-        """Delete handled messages periodically, and start the leader's cleanup."""
-        if self._handled:
-            self._forget_handled()
+        """Forget idle lines, and start the leader's cleanup."""
         if len(self._lines) > 2 * len(self.schedule) + LINES_KNOWN_MAX:
             lines, has = self._lines.items(), self.schedule.has
             self._lines = {prefix: line for prefix, line in lines if any(map(has, line.queued))}
@@ -430,43 +421,31 @@ class DurableMessages(Deliveries):
             self._tidying = True
             self._spawn(self._tidy(), "clean up messages")
 
-    def _forget_handled(self) -> None:
-        keys, self._handled = self._handled, []
-        self._spawn(self._delete(keys), "delete handled messages")
-
-    async def _delete(self, keys: Sequence[str], dead: Sequence[str] = ()) -> None:
-        """Delete the rows of handled messages and of listed dead letters. The leader retries
-        failures.
-        """
-        machine = self._group.machine
-        rows = [(key, machine.kv_get(key, AGENT_MESSAGES)) for key in keys]
-        deletes = [
-            commands.delete(key, AGENT_MESSAGES)
-            for key, row in rows
-            if row is not None and read_message(row.value) is None
-        ]
-        deletes += [commands.delete(key, DEAD) for key in dead]
-        if deletes:
+    async def _delete(self, keys: Sequence[str], namespace: str) -> None:
+        """Delete rows that nothing needs any more. After a failure, the next cleanup does."""
+        if keys:
+            command = commands.txn([], [commands.delete(key, namespace) for key in keys])
             with self._context.error_log.attempt(CLEANUP):
-                size_bytes = 64 * len(deletes) + sum(map(len, (*keys, *dead)))
-                await self._group.propose(commands.txn([], deletes), size_bytes, CALL_S)
+                await self._group.propose(command, 64 * len(keys) + sum(map(len, keys)), CALL_S)
 
     async def _tidy(self) -> None:
-        """On the leader, delete leftover rows and dead-letter the messages for missing agents."""
+        """On the leader, clean up each line and the dead letters."""
         try:
             start = ""
             while page := self._group.machine.kv_range(start=start, ns=AGENT_MESSAGES, limit=1):
-                name = target_of(page[0].key)
-                await self._tidy_messages(name)
-                start = f"{name}{NEXT_AGENT}"
+                line = line_of(page[0].key)
+                await self._tidy_messages(line)
+                start = line[:-1] + NEXT_AGENT
                 await asyncio.sleep(0)
             await self._tidy_dead()
         finally:
             self._tidying = False
 
-    async def _tidy_messages(self, name: str) -> None:
-        machine, over, failure = self._group.machine, list[str](), ""
-        for row in machine.kv_rows(f"{name}*", AGENT_MESSAGES, step=PAGE_ROWS):
+    async def _tidy_messages(self, prefix: str) -> None:
+        """Start or give up a missing agent. Below command version 12, also delete handled rows."""
+        machine, name = self._group.machine, target_of(prefix)
+        over, failure = list[str](), ""
+        for row in machine.kv_rows(prefix, AGENT_MESSAGES, step=PAGE_ROWS):
             message = read_message(row.value)
             if message and message.start and not (message.why or failure or machine.agent(name)):
                 try:
@@ -480,8 +459,9 @@ class DurableMessages(Deliveries):
             elif not message.why and not self._is_recent(message):
                 await self._dead_letter(row, message, f"agent {name!r} does not exist{failure}")
             if len(over) == HANDLED_ROWS:
-                break
-        await self._delete(over)
+                await self._delete(over, AGENT_MESSAGES)
+                over.clear()
+        await self._delete(over, AGENT_MESSAGES)
 
     async def _dead_letter(self, row: KvRecord, message: DurableMessage, why: str) -> None:
         """Make a message a dead letter, unless it was handled meanwhile."""
@@ -511,7 +491,7 @@ class DurableMessages(Deliveries):
             if not self._dead_credit_rows % PAGE_ROWS:
                 await asyncio.sleep(0)
             if not (dead := self._read_dead(row.key)):
-                await self._delete((), (row.key,))
+                await self._delete([row.key], DEAD)
                 continue
             record, message = dead
             key = record.key
@@ -624,7 +604,7 @@ def _must_wait(activation: Activation, delivery: Delivery, stored: DurableMessag
     return is_parked or activation.host.parks(activation, stand_in)
 
 
-async def _call_method(turn: Turn, agent: AgentHooks, key: str, stored: DurableMessage) -> None:
+async def _run_tell(turn: Turn, key: str, stored: DurableMessage) -> None:
     activation, message = activation_of(turn), turn.message
     method = activation.cls.method(stored.method)
     options: dict[str, Any] = {**(stored.options or {}), MIN_VERSION: stored.min_version}
@@ -635,7 +615,7 @@ async def _call_method(turn: Turn, agent: AgentHooks, key: str, stored: DurableM
         turn.on_closed.append(partial(_start_shared, turn, tell, method))
         return
     message.sender, message.level, message.options = sender, stored.level, options
-    args, kwargs = message.args, message.kwargs = decode_call(stored.body)
+    message.body = stored.body
     request_id, fingerprint = options.get("request_id"), b""
     if request_id:
         message.method = stored.method
@@ -645,15 +625,10 @@ async def _call_method(turn: Turn, agent: AgentHooks, key: str, stored: DurableM
             fingerprint = check_request(activation, message, method, first)
         if first is not None:
             return
-    if method.signature is not None:
-        args, kwargs = method.signature.read(args, kwargs)
-    if method.durable is None:
-        message.timing = method.timing
-        turn.advance(RUNNING)
-        if method.timeout_s is not None:
-            turn.until = turn.started_at + method.timeout_s
+    if method.durable is None and method.timeout_s is not None:
+        turn.until = turn.started_at + method.timeout_s
     with working(activation, method.name, stored.carried, request_id or fitting_id(key)):
-        answer = method.function(agent, *args, **kwargs)
+        answer = call_method(activation, turn, method)
         if method.waits:
             answer = await answer
     if request_id:
