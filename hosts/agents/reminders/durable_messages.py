@@ -620,7 +620,7 @@ async def _run_tell(turn: Turn, key: str, stored: DurableMessage) -> None:
     if request_id:
         message.method = stored.method
         until = activation.host.now() + COMMIT_TIMEOUT_S
-        first = await activation.state.once().find(request_id, stored.method, method.names, until)
+        first = await activation.state.once().find(request_id, message, method.names, until)
         if not method.durable:
             fingerprint = check_request(activation, message, method, first)
         if first is not None:
@@ -632,7 +632,7 @@ async def _run_tell(turn: Turn, key: str, stored: DurableMessage) -> None:
         if method.waits:
             answer = await answer
     if request_id:
-        activation.state.once().keep(request_id, answer, turn, fingerprint)
+        await activation.state.once().keep(request_id, answer, turn, fingerprint)
 
 
 def _start_shared(turn: Turn, tell: Message, method: Method) -> None:
