@@ -36,16 +36,20 @@ from quorate.core.errors import (
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.output import EventChannel
+from quorate.hosts.agents.runs.private_runs import make_private
 from quorate.hosts.agents.runs.result_metadata import with_note
-from quorate.hosts.agents.runs.rows import OVER, RUNS
+from quorate.hosts.agents.runs.rows import OVER, RUNS, RunRow
 from quorate.hosts.agents.runs.steps import StepCall, Steps, current_run, patched, step
+from quorate.hosts.agents.state.internal_api import size_after_turn
 from quorate.hosts.ai import durable_backend, files, partial_answer
 from quorate.hosts.ai.answer_view import ending_event, output_events, view_of, with_view
 from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import OVERTAKEN, Approvals
 from quorate.hosts.ai.context_trimming import Shortener
 from quorate.hosts.ai.conversation import (
+    WHOLE,
     Conversation,
+    Entry,
     Event,
     exchange,
     fitting,
@@ -79,7 +83,6 @@ from quorate.hosts.user_code.value_validation import encoded
 LINE: Final = "chat.questions"
 QUESTIONS_MAX: Final = 100
 STOP_WAIT_S: Final = 2.0
-HISTORY_MESSAGES: Final = 1000
 LONG_CONTEXT_MESSAGES: Final = 200
 """Pydantic AI walks a context many times, which above this size would hold up the event loop."""
 SHOWN_CHARS: Final = 1000
@@ -177,8 +180,8 @@ class Chat(Agent):
     """A host that registers this class also registers the `cls` of each."""
     _args_advice = "change the settings of a chat with configure()"
     kind = "quorate.ai:Chat"
-    consistency: ClassVar[PlainLevel] = "strong"
-    """The default level of writes to `self.state`."""
+    consistency: ClassVar[PlainLevel | None] = "strong"
+    """The default level of writes to `self.state`, also during a rolling upgrade."""
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
@@ -288,8 +291,8 @@ class Chat(Agent):
 
             Raises:
                 UsageError: The text is empty, or the model or a tool cannot be used.
-                LimitExceeded: The question alone exceeds a limit, or the conversation does and
-                    `when_long` is "refuse".
+                LimitExceeded: The question alone exceeds a limit, the chat's state is full, or the
+                    context is full and `when_long` is "refuse".
                 WrongType: `deps` does not fit `deps_type`.
                 Overloaded: 100 questions are already pending.
                 NotFound: `replaces` is not a question of the conversation.
@@ -507,6 +510,9 @@ class Chat(Agent):
     async def _line_up(
         self, run: str, text: str, chars: int, files_bytes: int
     ) -> tuple[list[str], int]:
+        if not self.keep_state:
+            group = self._activation.host.context.group
+            await PATIENT.call(make_private, group, self._activation.record)
         await self._check_fits(chars, files_bytes)
         line = await self._line()
         if len(line) >= QUESTIONS_MAX:
@@ -517,8 +523,9 @@ class Chat(Agent):
         if await self._room.missing_bytes(files_bytes):
             # An answer that was stored may still be replayed, until its run has ended.
             last = (await self._transcript.read()).last_run
-            if not ahead and not (last and self._is_open(last)):
-                await self._free(files_bytes)  # a full state has no room even for this turn
+            is_alone = not ahead and not (last and self._is_open(last))
+            if is_alone and not await self._room.free():  # a full state has no room for this turn
+                await self._room.refuse_if_full(files_bytes)
             return [*ahead, NO_RUN], 0
         return ahead, await self._transcript.settle()
 
@@ -533,27 +540,18 @@ class Chat(Agent):
         for run in filter(None, [(await self._transcript.read()).last_run, *runs]):
             await self._wait_ended(run)
         await self._transcript.settle_from_step()
-        more, missing = True, 0
+        more = True
 
         async def free() -> None:
-            nonlocal more, missing
-            more = await self._free(files_bytes)
-            missing = await self._room.missing_bytes(files_bytes)
+            nonlocal more
+            more = bool(await self._room.missing_bytes(files_bytes)) and await self._room.free()
+            if not more:
+                await self._room.refuse_if_full(files_bytes)
 
         while more:  # each turn deletes something
             if error := await in_turn(self._activation, "make room", free):
                 raise error
-        conversation = await self._transcript.read()
-        if missing and conversation.entries:
-            raise LimitExceeded(
-                f"chat {self.name!r} would be larger than {self._room.bytes_max} bytes "
-                "(state_bytes_max): cut it, or set when_long to 'summarise' or 'cut'"
-            )
-        return conversation.version
-
-    async def _free(self, files_bytes: int) -> bool:
-        settings = settings_of(self, (await self._transcript.read()).settings)
-        return await self._room.free(files_bytes, may_forget=settings.when_long != "refuse")
+        return (await self._transcript.read()).version
 
     async def _keep(self, run: str, event: Event) -> None:
         line = [one for one in await self._line() if one.run != run]
@@ -864,8 +862,7 @@ class Chat(Agent):
 
         Args:
             after: Start after this message number. Messages are numbered from 1.
-            limit: The maximum number of messages. By default it is 1,000, and the chat's host logs
-                a warning if that omits the newest messages.
+            limit: The maximum number of messages. By default there is no limit.
             newest: Whether to return the last `limit` messages instead of the first.
 
         Returns:
@@ -873,19 +870,16 @@ class Chat(Agent):
 
         Raises:
             UsageError: `after` or `limit` is not a non-negative integer.
+            LimitExceeded: The messages exceed the 32 MiB of a result. Read them in pages.
         """
         after = _number("after", after)
-        size = HISTORY_MESSAGES if limit is None else _number("limit", limit)
         history = (await self._transcript.visible()).history()
         messages = [message for message in history if message.number > after]
-        omitted = max(0, len(messages) - size)
-        if omitted and limit is None and not newest:
-            advice = "pass newest=True, or page with after= and limit="
-            log.warning("history() of chat %r omits %d messages: %s", self.name, omitted, advice)
-        return messages[omitted:] if newest else messages[:size]
+        size = len(messages) if limit is None else min(len(messages), _number("limit", limit))
+        return messages[len(messages) - size :] if newest else messages[:size]
 
     async def cut(self, after: int) -> None:
-        """Remove the end of the conversation.
+        """Delete the end of the conversation, also from the runs of its answers.
 
         Args:
             after: The number of the last message to keep. 0 removes all messages.
@@ -895,8 +889,50 @@ class Chat(Agent):
             UsageError: `after` is not a non-negative integer.
         """
         await self._check_quiet()
+        event = {"cut": _number("after", after)}
+        before = await self._transcript.visible()
+        (left := before.copy()).apply(event)
+        await self._erase_runs(before.entries, left.entries)
         await self._transcript.settle()
-        await self._append({"cut": _number("after", after)})
+        await self._append(event)
+
+    async def delete_oldest(self, up_to: int | None = None) -> int:
+        """Delete the start of the conversation with its files, also from the runs of its answers.
+
+        The other messages keep their numbers.
+
+        Args:
+            up_to: The number of the last message to delete, together with the rest of its exchange.
+                Defaults to the middle of the conversation, by size.
+
+        Returns:
+            The number of messages that were deleted.
+
+        Raises:
+            Refused: The chat is answering a question.
+            UsageError: `up_to` is not a non-negative integer.
+        """
+        await self._check_quiet()
+        before, stored = await self._transcript.visible(), await self._transcript.read()
+        if stored.last_run and self._is_open(stored.last_run):  # a replay needs its context
+            raise Refused(f"chat {self.name!r} is answering: wait for run {stored.last_run!r}")
+        if await self._transcript.settle() != before.version:
+            before = stored
+        count = before.count_oldest(up_to if up_to is None else _number("up_to", up_to))
+        await self._erase_runs(before.entries, before.entries[count:])
+        await self._room.rebase(before, count)
+        return sum(len(entry.lines) for entry in before.entries[:count])
+
+    async def _erase_runs(self, before: list[Entry], after: list[Entry]) -> None:
+        """Empty the runs of all answers but those that the conversation still has in full."""
+        kept = {run for one in after if one.kept_count == WHOLE for _, run in one.questions}
+        asked = {run for one in before for _, run in one.questions}
+
+        def is_erased(run: str, row: RunRow) -> bool:
+            is_answer = run in asked or row.method in self._quorate_answers
+            return is_answer and run not in kept and row.status in OVER
+
+        await self._delegation.erase_runs(is_erased)
 
     @shared
     async def export(self) -> AsyncIterator[dict[str, Any]]:
@@ -920,6 +956,7 @@ class Chat(Agent):
         Raises:
             Refused: The chat is answering a question.
             UsageError: An entry is invalid.
+            LimitExceeded: The chat's state is full.
         """
         await self._check_quiet()
         place = len((await self._transcript.visible()).entries)
@@ -930,6 +967,8 @@ class Chat(Agent):
             if event is not None:
                 await self._append(event)
                 place += 1
+        if await size_after_turn(self.state) >= self._room.bytes_max:
+            raise self._room.full_error()
 
     @shared  # a cancelled answer needs turns to end
     @options(timeout=CALL_S, on_cancel="finish")

@@ -9,12 +9,13 @@ Invariant: the model never gets a tool call without its result, whatever is cut 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from datetime import datetime
-from itertools import zip_longest
+from itertools import accumulate, zip_longest
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -258,7 +259,7 @@ class Conversation:
         self.settings: Mapping[str, Any] = {}
         """What `Chat.configure` has changed."""
         self.forgotten = 0
-        """The number of messages before the first entry, which were deleted to make room."""
+        """The number of messages before the first entry, which were deleted."""
         self.stored: set[int] = set()
         """The numbers of the events that the log still has."""
         self.last_run = ""
@@ -359,6 +360,14 @@ class Conversation:
                     self.entries.append(_partial(entry, kept_count))
                 return
             left -= len(entry.lines)
+
+    def count_oldest(self, up_to: int | None) -> int:
+        """Return how many entries start by message `up_to`, or in the first half of the bytes."""
+        sizes = [sum(part.size_bytes for part in (one, *one.files)) for one in self.entries]
+        most = sum(sizes) / 2
+        if up_to is not None:
+            sizes, most = [len(one.lines) for one in self.entries], up_to - self.forgotten
+        return bisect_left([0, *accumulate(sizes)][:-1], most)
 
     def history(self) -> Iterator[ChatMessage]:
         lines = (line for entry in self.entries for line in entry.lines)

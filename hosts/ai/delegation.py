@@ -28,8 +28,8 @@ from quorate.hosts.agents.runs.child_links import Link, links_of
 from quorate.hosts.agents.runs.children import Children
 from quorate.hosts.agents.runs.output import EventChannel, StepOutput
 from quorate.hosts.agents.runs.replay.tasks import digest
-from quorate.hosts.agents.runs.rows import OVER, PIECES, STEPS, step_key
-from quorate.hosts.agents.runs.run import Run
+from quorate.hosts.agents.runs.rows import OVER, PIECES, RUNS, STEPS, RunRow, read_run, step_key
+from quorate.hosts.agents.runs.run import Run, erase
 from quorate.hosts.agents.runs.steps import emit
 from quorate.hosts.agents.runs.watch import answer_of, find_run
 from quorate.hosts.ai.event_writer import DELTA_CHARS_MAX
@@ -212,15 +212,23 @@ class Delegation:
         """Cancel and delete all runs of the chat, and their child answers."""
         for status in ("open", ""):  # open runs together, or a waiting question would be answered
             while page := await self._runs.list(agent=self._name, status=status, limit=BATCH_RUNS):
-                await asyncio.gather(*map(self._delete, page))
+                await asyncio.gather(*(self._delete(run, Run[Any].delete) for run in page))
 
-    async def _delete(self, run: Run[Any]) -> None:
+    async def erase_runs(self, is_erased: Callable[[str, RunRow], bool]) -> None:
+        """Delete the content of some ended runs of the chat, and of their child answers."""
+        after = ""
+        while page := await self._runs.list(agent=self._name, after=after, limit=BATCH_RUNS):
+            rows, after = (self._group.machine.kv_get(run.id, RUNS) for run in page), page[-1].id
+            ids = [row.key for row in rows if row and is_erased(row.key, read_run(row.value))]
+            await asyncio.gather(*(self._delete(self._runs.get(id_), erase) for id_ in ids))
+
+    async def _delete(self, run: Run[Any], remove: Callable[[Run[Any]], Awaitable[object]]) -> None:
         with suppress(errors.NotFound):
             await run.cancel()
         await asyncio.gather(run, return_exceptions=True)
         for link in self._answers(run.id):  # first, so that a repeated call still finds them
-            await self._delete(self._runs.get(link.child))
-        await run.delete()
+            await self._delete(self._runs.get(link.child), remove)
+        await remove(run)
 
     async def waiting(self, run: str) -> list[Approval]:
         """Return the children's calls that wait for approval, as calls of the answer `run`."""

@@ -1,4 +1,4 @@
-"""Keeps a chat's state below `state_bytes_max`, by deleting what the chat needs least.
+"""Keeps a chat's state below `state_bytes_max`, by deleting what the conversation no longer has.
 
 The log is compacted by reference: a base lists the events that are still entries, and replaces all
 events up to its version. The other events are then deleted, a batch in each turn.
@@ -8,13 +8,12 @@ Invariant: room is made only before an answer reads the log, while no other answ
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.usage_warnings import warn_once
+from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.state.internal_api import delete_events, size_after_turn
-from quorate.hosts.ai.conversation import Conversation, Entry
-from quorate.hosts.ai.files import FILES, File
+from quorate.hosts.ai.conversation import Conversation
+from quorate.hosts.ai.files import FILES
 from quorate.hosts.ai.transcript import BASE, LOG, Transcript
 
 if TYPE_CHECKING:
@@ -33,6 +32,7 @@ class Room:
     """The free space in the state of one chat."""
 
     def __init__(self, activation: Activation, transcript: Transcript) -> None:
+        self._name = activation.name
         self._state = activation.state
         self._transcript = transcript
         self.bytes_max: int = activation.cls.cls.state_bytes_max
@@ -45,43 +45,27 @@ class Room:
         """In a turn: return what must be freed for an answer whose question has such files."""
         return max(0, await size_after_turn(self._state) + files_bytes - self.usable_bytes)
 
-    async def free(self, files_bytes: int, *, may_forget: bool) -> bool:
-        """In a turn: take one step towards enough room. Return False if none is needed or left.
+    async def refuse_if_full(self, files_bytes: int) -> None:
+        """In a turn: raise `LimitExceeded` if messages leave no room for such an answer."""
+        if await self.missing_bytes(files_bytes) and (await self._transcript.read()).entries:
+            raise self.full_error()
 
-        Args:
-            may_forget: Whether messages and their files may go, besides those that were cut.
-        """
+    def full_error(self) -> LimitExceeded:
+        return LimitExceeded(
+            f"chat {self._name!r} would be larger than {self.bytes_max} bytes (state_bytes_max): "
+            "make room with `await chat.delete_oldest()`"
+        )
+
+    async def free(self) -> bool:
+        """In a turn: delete some unused events or files. Return False if none is left."""
         if await self._sweep():
             return True
-        if not (missing := await self.missing_bytes(files_bytes)):
-            return False
         conversation = await self._transcript.read()
-        stored = {key async for key in self._state.keys(FILES)}
-        used = {key for file in _files(conversation.entries) for key in file.part_keys()}
-        if stored - used:
-            return await self._delete(sorted(stored - used))
-        if conversation.has_garbage():
-            return await self._rebase(conversation, 0)
-        if not may_forget:
-            return False
-        warn_once(
-            "full chat",
-            "a chat has reached its state_bytes_max, so its oldest files or messages are deleted: "
-            "raise state_bytes_max in its class to keep them",
-        )
-        hidden = conversation.entries[: conversation.window()[0]]
-        needed = {file.digest for file in _files(conversation.entries[len(hidden) :])}
-        present = [one for one in _files(conversation.entries) if one.part_keys()[0] in stored]
-        present.sort(key=lambda file: file.digest in needed)
-        text_suffices = sum(one.size_bytes for one in hidden) >= missing
-        if present and (present[0].digest not in needed or not text_suffices):
-            return await self._delete(present[0].part_keys())
-        # Free more than is missing, so that this is rarely needed.
-        count, left = 0, missing + self.bytes_max // 16
-        for entry in hidden or conversation.entries:
-            if left > 0:
-                count, left = count + 1, left - entry.size_bytes
-        return count > 0 and await self._rebase(conversation, count)
+        files = (file for entry in conversation.entries for file in entry.files)
+        used = {key for file in files for key in file.part_keys()}
+        if unused := [key async for key in self._state.keys(FILES) if key not in used]:
+            return await self._delete(unused)
+        return conversation.has_garbage() and await self.rebase(conversation, 0)
 
     async def erase(self) -> bool:
         """In a turn: take one step towards an empty state. Return False if none is left."""
@@ -90,7 +74,7 @@ class Room:
         old, empty = await self._transcript.read(), Conversation()
         empty.version, empty.stored = old.version, old.stored
         if old.stored or old.base(0) != empty.base(0):
-            return await self._rebase(empty, 0)
+            return await self.rebase(empty, 0)
         keys = [key for key in await self._state.keys(limit=DELETES_MAX) if key != BASE]
         return bool(keys) and await self._delete(keys)
 
@@ -99,10 +83,11 @@ class Room:
             await self._state.delete(key, consistency="strong")
         return True
 
-    async def _rebase(self, conversation: Conversation, forgotten: int) -> bool:
+    async def rebase(self, conversation: Conversation, forgotten: int) -> bool:
+        """In a turn: compact the log, without the first `forgotten` entries."""
         base = conversation.base(forgotten)
         kept = {number for first, last, _ in base["kept"] for number in range(first, last + 1)}
-        unswept: list[list[int]] = []
+        unswept: list[list[int]] = await self._state.get(UNSWEPT, default=[])
         for number in sorted(conversation.stored - kept):
             if unswept and unswept[-1][1] == number - 1:
                 unswept[-1][1] = number
@@ -125,7 +110,3 @@ class Room:
             delete_events(self._state, LOG, numbers)
             await self._state.put(UNSWEPT, ranges, consistency="strong")
         return bool(numbers)
-
-
-def _files(entries: Iterable[Entry]) -> list[File]:
-    return [file for entry in entries for file in entry.files]

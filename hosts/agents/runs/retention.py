@@ -9,7 +9,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import AgentNotFound
+from quorate.core.errors import AgentNotFound, NotFound
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.hosts.agents.runs.child_links import (
@@ -132,6 +132,14 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
     # Writing the run's row again makes a concurrent `retry()` fail its comparison.
     mark = commands.put(_ended_key(0, id_), codec.dumps(None), ns=ENDED)
     return [mark, commands.put(id_, stamped(read_run(record.value).encode()), ns=RUNS)]
+
+
+def next_erasures(machine: Machine, record: KvRecord) -> list[Command]:
+    """Like `next_deletes`, but leave a row without content, which cannot be retried."""
+    run, why = read_run(record.value), NotFound(f"the content of run {record.key!r} was deleted")
+    erased = run._replace(status="done", body=b"", answer=b"", error=error_parts(why)).encode()
+    mark = [commands.put(record.key, stamped(erased), ns=RUNS)] if erased != run.encode() else []
+    return [*mark, *islice(_part_deletes(machine, record.key), DELETES_AT_ONCE - 1)]
 
 
 def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:

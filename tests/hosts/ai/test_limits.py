@@ -10,6 +10,9 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
+from quorate.hosts.agents.runs.private_runs import PrivateRuns
+from quorate.hosts.agents.runs.retention import PARTS
+from quorate.hosts.agents.runs.rows import RUNS
 from quorate.hosts.ai import context_trimming, stream_errors
 from quorate.hosts.ai.conversation import Conversation, exchange
 from quorate.hosts.ai.state_quota import Room
@@ -137,14 +140,20 @@ async def test_a_conversation_outgrows_its_budget():
         assert "in short" in ASKED[-1][0]
 
 
-async def fill(rule):
+@pytest.mark.parametrize("rule", ["summarise", "cut", "refuse"])
+async def test_a_full_chat_refuses_questions_until_its_oldest_messages_are_deleted(rule):
     async with one_on_b(Cramped, args={"when_long": rule}) as (cluster, chat):
         await chat.configure(instructions="kept")
-        for number in range(0, 24, 2):
-            await asyncio.gather(chat.say(f"q{number}"), chat.say(f"q{number + 1}"))
+        with pytest.raises(quorate.LimitExceeded, match=r"chat\.delete_oldest\(\)"):
+            for number in range(30):
+                await chat.say(f"q{number}")
+        full = await chat.history()
+        assert [one.text for one in full if one.role == "user"] == [f"q{n}" for n in range(number)]
+        deleted = await chat.delete_oldest()
+        assert 0 < deleted < len(full) and await chat.history() == full[deleted:]
+        assert await chat.delete_oldest(deleted) == 0
+        await chat.say("last")
         history = await chat.history()
-        assert history[0].number > 1 and history[-2].text == "q23"
-        assert ("in short" in ASKED[-1][0]) == (rule == "summarise")
         await cluster.kill("b")
         chat = chat.options(timeout=30, retry=30)
         assert await chat.history() == history
@@ -155,9 +164,62 @@ async def fill(rule):
         assert (await chat.say("?")).output == "ok"
 
 
-@pytest.mark.parametrize("rule", ["summarise", "cut"])
-def test_a_full_state_forgets_its_oldest_messages(rule):
-    run_scenario(fill(rule))
+def secrets_in_runs(host):
+    machine = host.runtime.group.machine
+    data = b"".join(row.value for ns in (RUNS, *PARTS) for row in machine.kv_rows("", ns))
+    return [number for number in range(4) if f"secret {number}".encode() in data]
+
+
+async def delete_secrets(how):
+    async with one_on_b(Small) as (cluster, chat):
+        host = cluster.hosts["a"]
+        for number in range(3):
+            await chat.say(f"secret {number}")
+        await chat.say("secret 3", replaces=5)
+        await pause(1)
+        assert secrets_in_runs(host) == [0, 1, 2, 3]
+        if how == "cut":
+            await chat.cut(3)
+        elif how == "delete_oldest":
+            assert await chat.delete_oldest(1) == 2
+        else:
+            await host.agents.stop(chat.name)
+        if how == "stop, and start again":
+            await (await host.agents.start(Small, chat.name)).say("secret 0")
+        elif how == "stop, and lose the leader":
+            await cluster.kill((await cluster.leader()).id)
+            host = await cluster.leader()
+        await pause(5)
+        return secrets_in_runs(host)
+
+
+@pytest.mark.parametrize(
+    ("how", "left"),
+    [
+        ("cut", [0]),
+        ("delete_oldest", [1, 3]),
+        ("stop", []),
+        ("stop, and start again", [0]),
+        ("stop, and lose the leader", []),
+    ],
+)
+def test_deleted_messages_leave_no_text_in_runs(how, left):
+    assert run_scenario(delete_secrets(how)) == left
+
+
+async def test_a_deleted_question_is_not_asked_again_under_its_id():
+    async with one_on_b(Small) as (cluster, chat):
+        await chat.options(request_id="q").say("secret 0")
+        await chat.cut(0)
+        with pytest.raises(quorate.NotFound, match="content"):
+            await chat.options(request_id="q").say("secret 0")
+        (run,) = await cluster.hosts["a"].runs.list()
+        assert "secret" not in str([run.describe(), await run.timeline()]) and len(ASKED) == 1
+
+
+def test_injected_bug_a_dead_chat_keeps_its_runs(monkeypatch):
+    monkeypatch.setattr(PrivateRuns, "on_beat", lambda _: None)
+    assert run_scenario(delete_secrets("stop")) == [0, 1, 2, 3]
 
 
 async def test_a_state_that_an_earlier_release_filled_is_freed(monkeypatch):
@@ -166,24 +228,16 @@ async def test_a_state_that_an_earlier_release_filled_is_freed(monkeypatch):
 
     async with one_on_b(Cramped) as (_, chat):
         monkeypatch.setattr(Room, "missing_bytes", nothing_missing)
-        with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
+        with pytest.raises(quorate.LimitExceeded, match="delete_oldest"):
             for _ in range(100):
                 await chat.load([said("a")])
         with pytest.raises(quorate.LimitExceeded, match="state_bytes_max"):
             await chat.say("b" * 900)
         monkeypatch.undo()
+        with pytest.raises(quorate.LimitExceeded, match="delete_oldest"):
+            await chat.say("b" * 900)
+        await chat.delete_oldest()
         assert (await chat.say("b" * 900)).output == "ok"
-
-
-async def test_a_full_chat_that_refuses_loses_nothing_until_it_is_cut():
-    async with one_on_b(Cramped, args={"when_long": "refuse"}) as (_, chat):
-        with pytest.raises(quorate.LimitExceeded, match=r"state_bytes_max\): cut it"):
-            for _ in range(30):
-                await chat.say("a")
-        assert (await chat.history())[0].number == 1
-        await chat.cut(3)
-        await chat.say("b")
-        assert ASKED[-1] == ["a", "ok", "a", "b"]
 
 
 def said(text):

@@ -81,16 +81,17 @@ async def test_files_reach_the_model_and_survive_failover_export_fork_and_cut(
         assert [[picture(100).data]] * 5 == ASKED
 
 
-async def test_the_oldest_files_make_room_and_their_messages_stay(usage_log):
+async def test_a_file_is_refused_until_older_ones_are_deleted():
     async with one_on_b(Album) as (_, chat):
-        for fill in (b"a", b"b", b"c"):
+        for fill in (b"a", b"b"):
             await chat.say([picture(100_000, fill)])
         with pytest.raises(quorate.LimitExceeded, match="the files of the question"):
             await chat.say([picture(400_000)])
-        await chat.say("And?")
+        with pytest.raises(quorate.LimitExceeded, match="delete_oldest"):
+            await chat.say([picture(100_000, b"c")])
+        await chat.delete_oldest(1)
+        await chat.say([picture(100_000, b"c")])
         assert [data[:1] for data in ASKED[-1]] == [b"b", b"c"]
-        assert (await texts(chat)).count("[image/png, 100000 bytes]") == 3
-        assert ["raise state_bytes_max" in text for text in usage_log()] == [True]
 
 
 async def test_a_file_counts_towards_the_context_by_its_kind():

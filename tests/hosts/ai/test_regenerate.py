@@ -80,13 +80,13 @@ def test_an_answer_is_not_continued_after_the_conversation_has_changed(change):
     regenerated("error", change=CHANGES[change])
 
 
-def test_continuing_after_a_cut_is_noticed(monkeypatch):
+def test_continuing_after_a_load_is_noticed(monkeypatch):
     async def can_continue(self, run):
         return True
 
     monkeypatch.setattr(Chat, "can_continue", can_continue)
     with pytest.raises(AssertionError, match="409"):
-        regenerated("error", change=CHANGES["cut"])
+        regenerated("error", change=CHANGES["load"])
 
 
 def regenerate_after_stop(tool_s, *, raises=False, **settings):

@@ -4,11 +4,13 @@ import asyncio
 
 import pytest
 from pydantic_ai import BinaryContent, ModelHTTPError
+from pydantic_ai.messages import ModelRequest, UserPromptPart
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
 from quorate.hosts.agents.runs.output import RunOutput
+from quorate.hosts.ai.conversation import exchange
 from quorate.hosts.ai.partial_answer import REPLACED, STOPPED, UNKNOWN
 from quorate.hosts.ai.question_ids import digest
 from quorate.hosts.ai.web import answer_runs
@@ -244,15 +246,13 @@ async def test_a_page_from_before_the_upgrade_replaces_its_answer():
         assert await texts(chat) == ["a", "A2."]
 
 
-async def test_history_offers_the_newest_and_warns_of_its_default_limit(monkeypatch, caplog):
-    monkeypatch.setattr("quorate.hosts.ai.chat.HISTORY_MESSAGES", 3)
+async def test_history_is_complete_and_offers_the_newest():
     async with served(Vercel, Counter) as (_, chat, _):
-        await asyncio.gather(chat.say("a"), chat.say("b"))
-        assert [one.number for one in await chat.history(newest=True)] == [2, 3, 4]
+        await chat.load([exchange([ModelRequest([UserPromptPart("q")])] * 1200)])
+        assert len(await chat.history()) == len(await chat.history(newest=True)) == 1200
+        assert [one.number for one in await chat.history(newest=True, limit=2)] == [1199, 1200]
+        assert [one.number for one in await chat.history(after=1, limit=2)] == [2, 3]
         assert await chat.history(newest=True, limit=0) == []
-        assert len(await chat.history(after=1)) == len(await chat.history(limit=3)) == 3
-        assert "omits" not in caplog.text
-        assert len(await chat.history()) == 3 and "omits 1 " in caplog.text
 
 
 def test_injected_bug_streamed_text_is_dropped(monkeypatch):

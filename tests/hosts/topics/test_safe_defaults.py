@@ -14,12 +14,12 @@ from tests.hosts.topics.hosts import cut_off, values
 from tests.hosts.topics.support import assert_compacted, run_for
 from tests.scenarios import FAST
 
-LIMIT = 20
+LIMIT_MESSAGES = 20
 
 
 @pytest.fixture(autouse=True)
 def small_default_limit(monkeypatch):
-    monkeypatch.setitem(rows.KEPT, "messages_max", LIMIT)
+    monkeypatch.setitem(rows.KEPT, "messages_max", LIMIT_MESSAGES)
 
 
 @asynccontextmanager
@@ -71,12 +71,12 @@ async def test_a_full_topic_keeps_unread_messages_and_refuses_publishes(count):
         host = members[-1]
         topic = host.topic("t")
         await stopped_group(topic)
-        early = await fill(topic, LIMIT // 2 - 1)
+        early = await fill(topic, LIMIT_MESSAGES // 2 - 1)
         assert not await warnings(host)
         early += await fill(topic, 1, request_id="first")
         assert ["half full" in text for text in await warnings(host)] == [True]
-        late = await fill(topic, LIMIT)
-        assert LIMIT <= len(early + late) <= LIMIT + 4
+        late = await fill(topic, LIMIT_MESSAGES)
+        assert LIMIT_MESSAGES <= len(early + late) <= LIMIT_MESSAGES + 4
         assert ["refuses" in text for text in await warnings(host)] == [True]
         with pytest.raises(quorate.Overloaded, match=r"group 'g'.*topic\.forget\('g'\)"):
             await topic.publish("n", 0)
@@ -86,7 +86,7 @@ async def test_a_full_topic_keeps_unread_messages_and_refuses_publishes(count):
         assert await values(topic.watch(group="g")) == early + late
         await topic.publish("n", 0)
         await pause(3)
-        assert not await warnings(host) and (await topic.info())["messages"] == LIMIT
+        assert not await warnings(host) and (await topic.info())["messages"] == LIMIT_MESSAGES
 
 
 def test_a_limit_that_ignores_consumer_groups_is_found(monkeypatch):
@@ -100,9 +100,9 @@ async def test_each_remedy_makes_room_at_once(remedy):
     async with hosts() as (_, host):
         topic = host.topic("t")
         await stopped_group(topic)
-        assert len(await fill(topic, LIMIT + 10)) < LIMIT + 10
+        assert len(await fill(topic, LIMIT_MESSAGES + 10)) < LIMIT_MESSAGES + 10
         if remedy == "limit":
-            topic = host.topic("t", messages_max=LIMIT)
+            topic = host.topic("t", messages_max=LIMIT_MESSAGES)
         else:
             await getattr(topic, remedy)(*["g"] * (remedy == "forget"))
         await topic.publish("n", 0)
@@ -124,8 +124,8 @@ async def test_a_weak_publish_is_refused_only_at_twice_the_limit():
     async with hosts() as (_, host):
         topic = host.topic("t")
         await stopped_group(topic)
-        acknowledged = await fill(topic, 3 * LIMIT, consistency="eventual")
-        assert 2 * LIMIT <= len(acknowledged) <= 2 * LIMIT + 4
+        acknowledged = await fill(topic, 3 * LIMIT_MESSAGES, consistency="eventual")
+        assert 2 * LIMIT_MESSAGES <= len(acknowledged) <= 2 * LIMIT_MESSAGES + 4
         assert await values(topic.watch(group="g")) == acknowledged
 
 
@@ -139,8 +139,8 @@ async def test_groups_that_need_no_old_message_block_nothing():
         await stopped_group(topic, "other", "refund.*")
         retry = quorate.Retry(2, delay=600, delay_max=600)
         worker = asyncio.create_task(topic.watch(group="busy", after=0, retry=retry).work(handle))
-        assert len(await fill(topic, 3 * LIMIT)) == 3 * LIMIT
-        assert not await warnings(host) and (await topic.info())["messages"] == LIMIT
+        assert len(await fill(topic, 3 * LIMIT_MESSAGES)) == 3 * LIMIT_MESSAGES
+        assert not await warnings(host) and (await topic.info())["messages"] == LIMIT_MESSAGES
         worker.cancel()
 
 
@@ -151,17 +151,19 @@ async def test_a_message_in_its_first_attempt_is_kept():
         holder = topic.watch(group="g", after=0)
         await anext(holder)
         worker = asyncio.create_task(topic.watch(group="g").work(lambda _: None))
-        assert len(await fill(topic, 2 * LIMIT)) < 2 * LIMIT
+        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) < 2 * LIMIT_MESSAGES
         assert (await anext(topic.watch(after=0))).value == "held"
         worker.cancel()
 
 
-@pytest.mark.parametrize("options", [{"messages_max": LIMIT}, {"ttl": 3}, {"bytes_max": 1000}])
+@pytest.mark.parametrize(
+    "options", [{"messages_max": LIMIT_MESSAGES}, {"ttl": 3}, {"bytes_max": 1000}]
+)
 async def test_a_ttl_and_a_limit_that_was_set_drop_unread_messages(options):
     async with hosts() as (_, host):
         topic = host.topic("t", **options)
         await stopped_group(topic)
-        assert len(await fill(topic, 2 * LIMIT)) == 2 * LIMIT
+        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) == 2 * LIMIT_MESSAGES
         await assert_compacted(topic.watch(group="g"))
 
 
@@ -171,7 +173,7 @@ async def test_a_group_stays_protected_after_a_purge():
         await stopped_group(topic)
         await fill(topic, 1)
         await topic.purge()
-        assert len(await fill(topic, 2 * LIMIT)) < 2 * LIMIT
+        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) < 2 * LIMIT_MESSAGES
 
 
 async def test_a_group_that_fell_behind_before_the_upgrade_is_protected_once_it_reads(monkeypatch):
@@ -181,18 +183,20 @@ async def test_a_group_that_fell_behind_before_the_upgrade_is_protected_once_it_
         with monkeypatch.context() as before_the_upgrade:
             for module in (backlog, retention):
                 before_the_upgrade.setattr(module, "SAFE_DEFAULTS_VERSION", 99)
-            await fill(topic, LIMIT + 5)
-        assert len(await fill(topic, 2 * LIMIT)) == 2 * LIMIT and not await warnings(host)
+            await fill(topic, LIMIT_MESSAGES + 5)
+        assert len(
+            await fill(topic, 2 * LIMIT_MESSAGES)
+        ) == 2 * LIMIT_MESSAGES and not await warnings(host)
         await run_for(2, topic.watch(group="g").work(lambda _: None))
-        assert len(await fill(topic, 2 * LIMIT)) < 2 * LIMIT
+        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) < 2 * LIMIT_MESSAGES
 
 
 async def test_the_previous_command_version_drops_and_refuses_nothing_new():
     async with hosts(command_version_max=COMMAND_VERSION_MIN) as (_, host):
         topic = host.topic("t")
         await stopped_group(topic)
-        assert len(await fill(topic, 2 * LIMIT)) == 2 * LIMIT
-        assert (await topic.info())["messages"] == LIMIT
+        assert len(await fill(topic, 2 * LIMIT_MESSAGES)) == 2 * LIMIT_MESSAGES
+        assert (await topic.info())["messages"] == LIMIT_MESSAGES
 
 
 async def test_of_two_patterns_for_one_group_only_the_first_is_accepted():
