@@ -20,9 +20,9 @@ SCENARIO_S = 120.0
 """A scenario that takes longer than this, by its own clock, counts as hung."""
 
 
-def run_scenario(scenario: Coroutine[Any, Any, Any]) -> Any:
+def run_scenario(scenario: Coroutine[Any, Any, Any], timeout_s: float = SCENARIO_S) -> Any:
     """Run a scenario that starts its own hosts, in virtual time."""
-    return cluster.run(_bounded(scenario))
+    return cluster.run(_bounded(scenario, timeout_s))
 
 
 def run_real(scenario: Coroutine[Any, Any, Any], timeout_s: float = SCENARIO_S) -> Any:
