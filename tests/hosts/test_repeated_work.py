@@ -247,6 +247,28 @@ async def test_a_step_repeats_nothing_in_later_attempts_or_after_a_retry_a_day_l
         assert await effects(host) == ONCE and await a_day_passes(host) == 0
 
 
+class Clerk(quorate.Agent):
+    consistency = "eventual"
+
+    async def book(self):
+        self.agents.get(Wallet, "wallet").tell.add("tell")
+        await self.agents.get(Wallet, "facade").forward("nested")
+        await self.agents.queue("mail").put("receipt")
+        TURNS["attempts"] += 1
+        if TURNS["attempts"] < 3:
+            raise ConnectionError("the ledger is down")
+
+    @quorate.durable
+    async def go(self):
+        await quorate.step("book", self.book, retry=3)
+
+
+async def test_a_step_that_is_a_turn_of_an_eventual_agent_repeats_nothing():
+    async with cluster_of() as (_, host):
+        await host.agents.get(Clerk, "clerk").go()
+        assert await effects(host) == {**dict.fromkeys(ONCE, 0), "tell": 1, "nested": 1, "put": 1}
+
+
 async def make_writes(host):
     kv, store = host.kv, host.store("cart")
     await kv.put("gone", 1)

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from itertools import count
+from typing import Any
+from zlib import crc32
 
 import quorate
 from quorate.chaos.virtual.programs.history import History
 
 LATER_S = 0.3
+PATIENT = {"timeout": 3600, "retry": quorate.Retry(10_000, delay_max=1)}
+"""A call that names no `delivery` keeps its deadline, so it needs these to outlast faults."""
 
 
 class Ledger(quorate.Agent):
@@ -40,11 +44,13 @@ async def make_call(history: History, kind: str, entry: str) -> None:
     """Send `entry` to the program's ledger or queue. `kind` is one of `generate.BODY_CALLS`."""
     host = history.machine().live_host
     ledger = host.agents.get(Ledger, history.ledger)
-    once = ledger.options(delivery="exactly_once")
+    is_plain = crc32(f"{history.ledger} {entry}".encode()) % 3
+    options: Any = PATIENT if is_plain else {"delivery": "exactly_once"}
+    once = ledger.options(**options)
     history.note(f"    {kind} {entry!r}")
     history.on_call()
     if kind == "put":
-        await host.queue(history.ledger).put(entry, delivery="exactly_once")
+        await host.queue(history.ledger).put(entry, **options)
     elif kind == "tell":
         once.tell.add(entry)
     elif kind == "run.send":

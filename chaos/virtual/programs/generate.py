@@ -252,7 +252,7 @@ class _Generator:
             return replace(step, child=rng.choice(("await", "await", "start", "detach")))
         step = replace(step, random_argument=self._uses("random-arguments", 0.5))
         if self._adds("finishing-steps", 0.5):
-            step = replace(step, on_cancel="finish")
+            step = replace(step, on_cancel=None if step.tries % 2 else "finish")
         if self._adds("step-cancels", 0.1):
             step = replace(step, timeout_s=step.seconds / 2 or None)
         if self._uses("undo", 0.55):

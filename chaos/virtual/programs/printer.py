@@ -118,8 +118,8 @@ def _step(step: Step) -> str:
         words.append(f"undo={step.undo}")
     if step.undo_failures:
         words.append(f"undo_fails={_times(step.undo_failures)}")
-    if step.on_cancel == "finish":
-        words.append("on_cancel='finish'")
+    if step.on_cancel != "stop":
+        words.append(f"on_cancel={step.on_cancel!r}")
     call = f"step({', '.join(words)})"
     return f"{step.child} child({call})" if step.child else f"await {call}"
 

@@ -51,7 +51,7 @@ class Step:
     """The kind of call that each attempt makes: see `calls.make_call`."""
     body_call: str = ""
     """The kind of call that the body makes after the step."""
-    on_cancel: Literal["stop", "finish"] = "stop"
+    on_cancel: Literal["stop", "finish"] | None = "stop"
 
 
 @dataclass(frozen=True, slots=True)

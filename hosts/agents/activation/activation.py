@@ -50,6 +50,7 @@ from quorate.hosts.model.lifecycle import (
     next_status,
 )
 from quorate.hosts.model.message import DEGRADED, Message, Sender, Work
+from quorate.hosts.model.repeated_attempts import repeated_work
 from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import COMMITTED, COMMITTING, Turn, current_turn
 from quorate.hosts.user_code.failures import text_of
@@ -623,7 +624,11 @@ def strong_turn() -> Turn | None:
     if turn is None or not turn.can_write or STREAM in (turn.message.options or ()):
         return None
     activation = activation_of(turn)
-    return turn if not activation.anonymous and activation.state.is_strong else None
+    if activation.anonymous:
+        return None
+    # The result of a step is a strong write, whatever the level of its agent.
+    is_step = turn.message.work is not None and repeated_work() is not None
+    return turn if is_step or activation.state.is_strong else None
 
 
 def activation_of(turn: Turn) -> Activation:

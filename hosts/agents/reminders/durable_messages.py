@@ -193,7 +193,7 @@ class DurableMessages(Deliveries):
         self.schedule.add(name, key, AT_ONCE_MS)
         delivery = self.schedule.get(name, key)
         delivery.follows = str(line.queued[-1].key) if line.queued else ""
-        if message.sender:
+        if message.sender or message.is_default:
             delivery.method, delivery.options = message.method, message.options or {}
         else:  # the handlers of topics get one message at a time
             line.window = 1
@@ -384,7 +384,7 @@ class DurableMessages(Deliveries):
         self._handling[key] = turn
         if activation.host.now() - turn.started_at > SLOW_S:
             self._cut(key)
-        elif (line := self._lines.get(line_of(key))) and line.sender:
+        elif (line := self._lines.get(line_of(key))) and (line.sender or message.is_default):
             line.window = min(line.window + 1, WINDOW_TELLS_MAX)
 
     def _is_recent(self, message: DurableMessage) -> bool:
