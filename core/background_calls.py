@@ -27,13 +27,14 @@ from quorate.core.errors import (
     Unavailable,
 )
 from quorate.core.fence import current_fence, write_in_flight
-from quorate.core.group.fingerprints import current_attempt
 from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
 from quorate.core.tuples import maker
 
 R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
+Intercept = Callable[[Callable[..., Any], tuple[Any, ...], dict[str, Any]], Awaitable[Any] | None]
+"""Takes over a call that reaches `resend`, to make it take effect once, or returns None."""
 BACKOFF_FIRST_S: Final = 0.1
 UNANSWERED_BACKOFF_MAX_S: Final = 1.0
 
@@ -43,6 +44,7 @@ class BackgroundWork(NamedTuple):
 
     rng: Random
     until: float
+    intercept: Intercept | None
     gate: OutputGate | None = None
     """That of the turn which does the work."""
 
@@ -61,16 +63,19 @@ call_context: Final = ContextVar[BackgroundWork | OutputGate | None](
 )
 
 
-def begin_background(rng: Random, limit_s: float | None = None) -> Token[Any]:
+def begin_background(
+    rng: Random, limit_s: float | None = None, intercept: Intercept | None = None
+) -> Token[Any]:
     """Mark the current context as background work, and return the token for `end_background`.
 
     Args:
         rng: The source of jitter.
         limit_s: The time limit of an attempt that can be retried. Its calls wait for only half of
             it, because exceeding the limit would use up the attempt, and a refusal does not.
+        intercept: See `Intercept`.
     """
     until = asyncio.get_running_loop().time() + limit_s / 2 if limit_s else math.inf
-    return call_context.set(_new_work((rng, until, _gate_in(call_context.get()))))
+    return call_context.set(_new_work((rng, until, intercept, _gate_in(call_context.get()))))
 
 
 def _gate_in(context: BackgroundWork | OutputGate | None) -> OutputGate | None:
@@ -108,7 +113,8 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
             return await resend(call, *args, **options)
     if (work := call_context.get()) is None:
         return await call(*args, **options)
-    if (attempt := current_attempt.get()) and (once := attempt.intercept(call, args, options)):
+    intercept = work.intercept if type(work) is BackgroundWork else None
+    if intercept and (once := intercept(call, args, options)):
         return await once
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")
     began, refusals, token = now(), count(1), call_context.set(None)

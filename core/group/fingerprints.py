@@ -9,7 +9,7 @@ compares fingerprints.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from hashlib import blake2b
@@ -58,11 +58,6 @@ class Attempt:
                 unique = [loop.time(), count]
             self.caller = digest(*self._work) + digest(unique)
         return self.caller
-
-    def intercept(
-        self, call: Callable[..., Any], args: tuple[Any, ...], options: dict[str, Any]
-    ) -> Awaitable[Any] | None:
-        """Take over a call that reaches `resend`, to make it once, or return None."""
 
 
 current_attempt: Final = ContextVar[Attempt | None]("quorate_attempt", default=None)

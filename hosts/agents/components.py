@@ -21,6 +21,7 @@ from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.api.peer_requests import AgentRpc
 from quorate.hosts.agents.api.stored_starts import start_stored
 from quorate.hosts.agents.api.supervisor import Keeper
+from quorate.hosts.agents.call_owners import is_unfinished
 from quorate.hosts.agents.directory.directory import Directory
 from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import AgentHosts
@@ -93,7 +94,7 @@ class AgentComponents:
         self.hosts = AgentHosts(context.group, context.is_up)
         self.directory = Directory(context.group, self.hosts, self.classes, context.loop)
         self.lease = HostLease(context, self.classes)
-        self.states = AgentStates(context, self.bindings)
+        self.states = AgentStates(context, self.bindings, is_unfinished)
         self.dead_letters = DeadLetters(context.settings.dead_letters_max, context.group)
         self._add_activations(context)
         self._add_messaging(context)

@@ -9,6 +9,7 @@ message or run, and are kept until it is done: see `agents/state/deduplication.p
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from hashlib import blake2b
@@ -37,6 +38,8 @@ from quorate.hosts.model.write_results import pack, unpack
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
 
+log = logging.getLogger("quorate.agents")
+
 OWNER: Final = "owner"
 """The option of a call that names the work which may repeat it: its kind and key, NUL-separated."""
 IMPLICIT: Final = "implicit"
@@ -46,6 +49,13 @@ RETRY_ID: Final = "retry_id"
 """With `IMPLICIT` and `retry=`: the generated ID under which any other result is stored."""
 RECEIPT: Final = "receipt"
 """The option of a tell that holds the key of its receipt."""
+WRITES: Final = (
+    *("put", "delete", "delete_prefix", "cas", "update", "increment", "txn"),
+    *("operate", "append", "publish"),
+)
+"""The methods of `kv`, stores, event logs and topics that have an effect."""
+DISTINCT_CALLS_MAX: Final = 1_000_000
+"""The calls of an attempt that goes on beyond this are ordinary ones, or it would fill the disk."""
 RELEASE_AFTER_S: Final = 15.0
 """How long a request ID outlasts its receipt, in case an earlier attempt's copy is on its way."""
 
@@ -74,6 +84,14 @@ def repeated_work(options: Mapping[str, Any] | None = None) -> RepeatedWork | No
     return None if options and options.get("delivery") not in (None, "exactly_once") else work
 
 
+def intercept(
+    call: Callable[..., Any], args: tuple[Any, ...], options: Options
+) -> Awaitable[Any] | None:
+    """Show a write or a publish to the attempt that makes it: see `Intercept`."""
+    work = repeated_work() if getattr(call, "__name__", "") in WRITES else None
+    return None if work is None else work.intercept(call, args, options)
+
+
 class RepeatedWork(Attempt):
     """One attempt. Within its `with` block, it is the `current_attempt`.
 
@@ -85,7 +103,8 @@ class RepeatedWork(Attempt):
     has_effect = False
     """Whether one of its calls has had an effect, in this attempt or an earlier one."""
     is_over = False
-    """Its calls are then ordinary ones. So are all calls during a rolling upgrade."""
+    """Its calls are then ordinary ones, as during a rolling upgrade. A failed attempt is not over,
+    because its thread may go on beside the next attempt."""
     _outer: Attempt | None = None
 
     def __init__(self, owner: str, part: object) -> None:
@@ -102,8 +121,8 @@ class RepeatedWork(Attempt):
         current_attempt.set(self)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.is_over = True
+    def __exit__(self, error_class: object, *_: object) -> None:
+        self.is_over |= error_class is None
         if current_attempt.get() is self:  # a coroutine can be closed from another context
             current_attempt.set(self._outer)
 
@@ -125,6 +144,9 @@ class RepeatedWork(Attempt):
         text = f"{self.owner}\0{self._part}\0{recipient}\0{content}".encode(errors="surrogatepass")
         stem = blake2b(text, digest_size=12).hexdigest()
         count = self._counts[stem] = self._counts.get(stem, 0) + 1
+        if max(count, len(self._counts)) >= DISTINCT_CALLS_MAX:
+            self.is_over = True
+            log.warning("a handler or a step has made too many calls: a retry may repeat the rest")
         return f"{stem}-{count}"
 
     def _unclaim(self, id_: str) -> None:
@@ -223,9 +245,9 @@ class RepeatedWork(Attempt):
         self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
     ) -> Awaitable[Any] | None:
         """Publish once. A weak publish could be lost after its receipt, so it gets none."""
-        if getattr(call, "__name__", "") != "publish" or repeated_work() is None:
+        if call.__name__ != "publish" or self.leaves_to_turn():
             return None
-        if self.leaves_to_turn() or options.get("consistency") not in (None, "strong"):
+        if options.get("consistency") not in (None, "strong"):
             return None
         topic, values = handle_of(call, args)
         transport = getattr(topic, "_transport", None) or topic._group

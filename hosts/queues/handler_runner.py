@@ -28,7 +28,7 @@ from quorate.core.tasks import resolve, start_task
 from quorate.core.typed.details import unmarked
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.repeated_attempts import RepeatedWork
+from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
@@ -356,7 +356,7 @@ class Worker:
         work.is_over = put_us is None
         current_attempt.set(work)
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker
-        begin_background(self._ref.transport.rng, timeout_s)
+        begin_background(self._ref.transport.rng, timeout_s, intercept)
         try:
             is_traced = job.carried or tracing.in_use()
             with tracing.resumed(job.carried, f"job {self._ref.name}") if is_traced else _UNTRACED:
@@ -366,9 +366,9 @@ class Worker:
                     result = await _call_within(timeout_s, fn, value)
             if work.storing:
                 await work.wait_stored()
+            work.is_over = True
             return result
         finally:
-            work.is_over = True
             attempt.end()
 
     def _renew_due(self, now: float) -> None:

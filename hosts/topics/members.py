@@ -17,7 +17,7 @@ from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
 from quorate.core.tasks import start_task
-from quorate.hosts.model.repeated_attempts import RepeatedWork
+from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
@@ -157,7 +157,7 @@ class Member:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
                 async with limit:
                     # In its own task: a failed task group leaves its task marked as cancelling.
-                    token = begin_background(self._transport.rng, self.timeout_s)
+                    token = begin_background(self._transport.rng, self.timeout_s, intercept)
                     call = _call(handle, row, self._share.claim_of(self._position))
                     self._handler = start_task(asyncio.get_running_loop(), call)
                     end_background(token)

@@ -10,6 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.namespaces import RECEIPTS
+from quorate.hosts.agents import call_owners
 from quorate.hosts.agents.runs import call_scopes, executor
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.state import deduplication
@@ -101,7 +102,9 @@ async def a_day_passes(host):
     """Forget what a day would, and return how many results and receipts remain."""
     await pause(17)
     group = host.runtime.group
-    await deduplication.forget_old(group, group.time.now_ms() + 86_400_000, group.machine.revision)
+    await deduplication.forget_old(
+        group, group.time.now_ms() + 86_400_000, group.machine.revision, call_owners.is_unfinished
+    )
     return sum(len(group.machine.kv_range(ns=ns)) for ns in (deduplication.NAMESPACE, RECEIPTS))
 
 
@@ -149,7 +152,7 @@ async def test_a_dead_letter_that_is_retried_a_day_later_repeats_nothing(kind):
     ("owner", "name", "bug"),
     [
         (RepeatedWork, "is_current", lambda _: False),
-        (deduplication, "is_unfinished", lambda *_: False),
+        (call_owners, "is_unfinished", lambda *_: False),
     ],
 )
 def test_that_test_finds_a_repeat(monkeypatch, owner, name, bug):

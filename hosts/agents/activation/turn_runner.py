@@ -292,9 +292,11 @@ async def run_method(
         if MIN_VERSION in message.options and method and not method.durable:  # it was not parked
             activation.cls.check_version(message.options[MIN_VERSION])
         is_implicit = IMPLICIT in message.options
-        can_store = not (is_implicit and (activation.degraded or activation.anonymous))
-        if "request_id" in message.options and can_store and not turn.shared:
-            request_id = str(message.options["request_id"])
+        # A degraded or unnamed agent cannot commit the result of a call.
+        is_unstored = is_implicit and (activation.degraded or activation.anonymous)
+        id_ = message.options.get(RETRY_ID if is_unstored else "request_id")
+        if id_ is not None and not turn.shared:
+            request_id = str(id_)
             names = method.names if method else ()
             until = activation.host.now() + COMMIT_TIMEOUT_S
             first = await activation.state.once().find(request_id, message, names, until)

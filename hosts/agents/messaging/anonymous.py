@@ -51,7 +51,7 @@ class NoState:
         answer = self._answers.get(id_)
         return None if answer is None else Answer(decode_marked(answer))
 
-    def keep(self, id_: str, value: object, turn: Turn, *_: object) -> None:
+    async def keep(self, id_: str, value: object, turn: Turn, *_: object) -> None:
         self._answers[id_] = encoded(value, turn.message.method)
         while len(self._answers) > ANSWERS_MAX:
             del self._answers[next(iter(self._answers))]

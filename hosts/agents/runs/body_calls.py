@@ -9,7 +9,7 @@ step, and takes effect once under its ID.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from quorate.core.errors import UsageError
 from quorate.core.group.namespaces import INTERNAL_STORE, RESERVED_PREFIXES
@@ -29,12 +29,6 @@ from quorate.hosts.model.write_results import pack, unpack
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
-
-WRITES: Final = (
-    *("put", "delete", "delete_prefix", "cas", "update", "increment", "txn"),
-    *("operate", "append", "publish"),
-)
-"""The methods of `kv`, stores, event logs and topics that `resend` shows to `intercept`."""
 
 
 class BodyCalls(RepeatedWork):
@@ -91,8 +85,8 @@ class BodyCalls(RepeatedWork):
         self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
     ) -> Awaitable[Any] | None:
         """Record a write or a publish, but not quorate's own. A lease ends with its execution."""
-        verb = getattr(call, "__name__", "")
-        if verb not in WRITES or options.get("lease") or not (self._group and self.is_current()):
+        verb = call.__name__
+        if options.get("lease") or self._group is None:
             return None
         handle, values = handle_of(call, args)
         where = getattr(handle, "_ns", None) or getattr(handle, "name", "kv")

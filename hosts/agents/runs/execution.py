@@ -44,6 +44,7 @@ from quorate.hosts.agents.runs.watch import suspension_text
 from quorate.hosts.model.classes import CodeNeed
 from quorate.hosts.model.envelope import decode_call, error_parts
 from quorate.hosts.model.log_context import belong_to, working
+from quorate.hosts.model.repeated_attempts import intercept
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.failures import as_agent_error
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
@@ -247,7 +248,7 @@ class RunExecution:
                 await self._work.children.resume_started()
             body.events = partial(self._open_events, copy_context())
         around = working(activation, f"{run.method} run", run.carried, self.id)
-        token = begin_background(self._context.group.rng)
+        token = begin_background(self._context.group.rng, None, intercept)
         ended = body.start(activation.agent, around)
         end_background(token)
         self.on_notification()

@@ -46,7 +46,7 @@ from quorate.hosts.agents.state.reads import current_reads, out_of_reach
 from quorate.hosts.model.durable import answer_methods, request_id
 from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.repeated_attempts import RepeatedWork
+from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.call_user_code import (
     Outcome,
@@ -377,7 +377,8 @@ class StepRunner:
             step_owner.set(None if job.call.is_internal else self._activation),
         )
         turn_s = self._activation.cls.cls.turn_timeout_s if stop is None else None
-        token = begin_background(self._context.group.rng, (timeout_s or turn_s) if retry else None)
+        limit_s = (timeout_s or turn_s) if retry else None
+        token = begin_background(self._context.group.rng, limit_s, intercept)
         on_loop = stop is None or needs_loop(fn, args)
         is_kept = job.call.finishes_for_undo if on_loop else undo is not None
         job.may_finish = job.call.finishes or (is_kept and stop is not None)
@@ -408,9 +409,9 @@ class StepRunner:
             job.note = note_of(value)
             if len(data) > VALUE_BYTES_MAX:
                 self._journal.admit_large(name, len(data))
+            attempt.is_over = True
             return data
         finally:
-            attempt.is_over = True
             voice.over, job.may_finish, job.scope, job.delayed_by = True, False, None, ""
             if stop is None:  # any other attempt has its context to itself
                 _reset(tokens)

@@ -21,7 +21,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.retry import backoff_s
-from quorate.hosts.agents.state.deduplication import forget_old
+from quorate.hosts.agents.state.deduplication import IsUnfinished, forget_old
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
 
@@ -201,10 +201,15 @@ class StateSweeper:
     """One host's sweeper. `on_beat(now)` starts due sweeps, and `found(scope)` reports garbage."""
 
     def __init__(
-        self, shared: SharedState, context: AgentContext, found: Callable[[str], None]
+        self,
+        shared: SharedState,
+        context: AgentContext,
+        found: Callable[[str], None],
+        is_unfinished: IsUnfinished,
     ) -> None:
         self._shared = shared
         self._found = found
+        self._is_unfinished = is_unfinished
         self._context = context
         self._next = context.group.clock.monotonic() + SWEEP_S * (0.5 + context.group.rng.random())
         self._tasks = TaskSet(context.group.own_loop, "agent state sweep")
@@ -230,7 +235,7 @@ class StateSweeper:
         dead: set[str] = set()
         if group.leads:
             await self._check_strong(before, alive, dead)
-            await forget_old(group, group.time.now_ms(), self._swept_revision)
+            await forget_old(group, group.time.now_ms(), self._swept_revision, self._is_unfinished)
         self._swept_revision = before
         await self._check_local(before, alive, dead)
         for scope in dead:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import lru_cache
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
@@ -24,10 +24,10 @@ from quorate.core.group import fingerprints
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.group.request_id_release import Forget
 from quorate.core.machine import commands
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.typed.type_hints import call_signature
 from quorate.hosts.agents.state.buffer import TurnBuffer
-from quorate.hosts.agents.state.owners import is_unfinished
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.envelope import decode_call, encode_call
@@ -57,6 +57,7 @@ PAGE_ROWS: Final = 64
 PAUSE_S: Final = 0.01
 CALL_S: Final = 5.0
 _signature: Final = lru_cache(maxsize=4096)(call_signature)
+IsUnfinished = Callable[[Machine, Any], bool]
 
 
 class Answer(NamedTuple):
@@ -241,13 +242,14 @@ def _row(data: bytes) -> list[Any] | None:
     return None if row is None else codec.loads(row)
 
 
-async def forget_old(group: Group, now_ms: int, revision: int = 0) -> int:
+async def forget_old(group: Group, now_ms: int, revision: int, is_unfinished: IsUnfinished) -> int:
     """Delete the results and receipts that no unfinished work may need, and return how many.
 
     Args:
         group: The Raft group.
         now_ms: The cluster time by which a result must have expired.
         revision: The revision by which a receipt must have been written.
+        is_unfinished: Returns whether the owner with which a row's fields begin may call again.
     """
 
     def is_old_result(record: KvRecord) -> bool:

@@ -9,6 +9,7 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.cleanup import Cleanup, StateSweeper
+from quorate.hosts.agents.state.deduplication import IsUnfinished
 from quorate.hosts.agents.state.failover_report import RecoveryReport
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, Keys, Usage, scope_of
@@ -27,13 +28,15 @@ OPEN_S: Final = 5.0
 class AgentStates:
     """The state components that all agents of one host share."""
 
-    def __init__(self, context: AgentContext, bindings: Bindings) -> None:
+    def __init__(
+        self, context: AgentContext, bindings: Bindings, is_unfinished: IsUnfinished
+    ) -> None:
         self._bindings = bindings
         self.shared = SharedState(context)
         self.pause = BackupBarrier(context)
         self.recovery = Recovery(self.shared, context)
         self.cleanup = Cleanup(self.shared, context)
-        self.sweeping = StateSweeper(self.shared, context, self.cleanup.add)
+        self.sweeping = StateSweeper(self.shared, context, self.cleanup.add, is_unfinished)
         self._left: OrderedDict[str, int] = OrderedDict()
         """Scope -> epoch, for activations that recently ended on this host."""
         self._doubtful: OrderedDict[str, int] = OrderedDict()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from quorate import Host, Retry
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentError, OutcomeUnknown, UsageError
+from quorate.hosts.agents.call_owners import is_unfinished
 from quorate.hosts.agents.state import deduplication
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Keeper, Scribe, Shop
@@ -100,14 +102,14 @@ async def test_answers_are_forgotten_after_an_hour() -> None:
 
         before, now = kept(), group.time.now_ms()
         assert before >= 2
-        assert await deduplication.forget_old(group, now) == 0
-        gone = await deduplication.forget_old(group, now + 70_000)
+        forget_old = partial(
+            deduplication.forget_old, group, revision=0, is_unfinished=is_unfinished
+        )
+        assert await forget_old(now) == 0
+        gone = await forget_old(now + 70_000)
         assert 0 < gone < before, "an id that was made for a call is not needed after it"
         await until(lambda: kept() == before - gone)  # this host hears of it a moment later
-        assert (
-            await deduplication.forget_old(group, now + 1000 * (deduplication.KEPT_S + 1))
-            == before - gone
-        )
+        assert await forget_old(now + 1000 * (deduplication.KEPT_S + 1)) == before - gone
         await until(lambda: kept() == 0)
         with pytest.raises(UsageError, match="a call with a request ID can store at most"):
             await keeper.options(request_id="large").echo(
