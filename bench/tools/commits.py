@@ -34,6 +34,12 @@ STEPS: dict[str, tuple[str, dict[str, Any]]] = {
     "model, 100 KB": ("model", {"kilobytes": 100, "callers": 1, "seconds": 1}),
     "first put": ("first_put", {"api": "async"}),
     "first put, sync": ("first_put", {"api": "sync"}),
+    **{
+        f"{level} {method}, {agents}": ("turns", {"cls": cls, "method": method, "agents": agents})
+        for level, cls in (("default", "Sender"), ("eventual", "EventualSender"))
+        for method in ("read", "write", "send")
+        for agents in (1, 1000)
+    },
 }
 """The command of the step worker and its arguments, by the name of the case."""
 LOADS = {
@@ -61,12 +67,14 @@ async def _start(stack: AsyncExitStack, tree: Path, name: str) -> Burst:
     """Start the hosts of a source tree, and return the function that runs one burst of a case."""
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     if name in STEPS:
-        command = [sys.executable, "-P", str(STEP_WORKER), str(folder / "data"), str(tree)]
+        kind, arguments = STEPS[name]
+        command = [sys.executable, "-P", str(STEP_WORKER), str(folder / "data"), str(tree), kind]
         child = await Child.start("host", command, log=folder / "stderr", checkout=tree)
         stack.push_async_callback(child.kill)
 
         async def steps() -> dict[str, float]:
-            return {CPU: await child.call(STEPS[name][0], **STEPS[name][1])}
+            times = await child.call(kind, **arguments)
+            return times if kind == "turns" else {CPU: times}
 
         return steps
     group = headline.HeadlineGroup()

@@ -1,7 +1,7 @@
-"""Measures the processor time of durable steps on one host, and of a client's start.
+"""Measures the processor time of durable steps, of turns, and of a client's start.
 
 `commits` runs this file against other commits too, so it uses only what the releases have. The
-arguments are the data folder, and the source tree that quorate must come from.
+arguments are the data folder, the source tree that quorate must come from, and the command.
 """
 
 from __future__ import annotations
@@ -10,7 +10,9 @@ import asyncio
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
+from typing import Any, ClassVar
 
 import quorate
 from quorate.bench.load.orders import run_orders
@@ -19,6 +21,8 @@ from quorate.chaos.process.worker import Command, serve
 
 STEPS_PER_RUN = 100
 GATHERED = 10
+TURN_CALLERS = 64
+TURNS_S = 0.5
 CLIENT = """
 import asyncio, sys, time, quorate
 async def main():
@@ -30,6 +34,7 @@ if sys.argv[2] == "async":
 quorate.sync.connect(sys.argv[1]).kv.put("colour", "green")
 print(time.process_time())
 """
+_undelivered: list[None] = []
 
 
 async def _echo(number: int) -> int:
@@ -51,6 +56,65 @@ class Stepper(quorate.Agent):
         for first in range(0, STEPS_PER_RUN, GATHERED):
             numbers = range(first, first + GATHERED)
             await asyncio.gather(*(quorate.step(f"step/{n}", _echo, n) for n in numbers))
+
+
+class Sender(quorate.Agent):
+    """Has turns that do nothing, write, or write and tell, all with the release's defaults."""
+
+    delivery: ClassVar[dict[str, Any]] = {}
+
+    async def read(self) -> None:
+        """Neither write nor send."""
+
+    async def write(self) -> None:
+        """Write one value."""
+        await self.state.put("time", time.time())
+
+    async def send(self) -> None:
+        """Write one value, and tell another agent."""
+        await self.write()
+        receiver = self.agents.get(type(self), f"{self.name}/receiver")
+        receiver.options(**self.delivery).tell.receive()
+        _undelivered.append(None)
+
+    async def receive(self) -> None:
+        """Count a tell."""
+        _undelivered.pop()
+
+
+class EventualSender(Sender):
+    """Names the defaults of 0.4.0."""
+
+    consistency = "eventual"
+    delivery: ClassVar[dict[str, Any]] = {"delivery": "at_most_once"}
+
+
+async def _turns(cluster: quorate.Cluster, command: Command) -> dict[str, float]:
+    """Return the seconds per turn on three hosts, until its tell is handled."""
+    cls, agents = globals()[command["cls"]], (await cluster.leader()).agents
+    proxies = [agents.get(cls, f"{number}") for number in range(command["agents"])]
+    methods, calls = [getattr(proxy, command["method"]) for proxy in proxies], 0
+
+    async def call() -> None:
+        nonlocal calls
+        while calls < len(methods) or time.perf_counter() < began_s + TURNS_S:
+            calls += 1
+            await methods[calls % len(methods)]()
+
+    began_s, began_cpu_s = time.perf_counter(), time.process_time()
+    await asyncio.gather(*(call() for _ in range(TURN_CALLERS)))
+    while _undelivered:  # noqa: ASYNC110
+        await asyncio.sleep(0.001)
+    cpu_s, elapsed_s = time.process_time() - began_cpu_s, time.perf_counter() - began_s
+    return {"CPU time": cpu_s / calls, "elapsed time": elapsed_s / calls}
+
+
+async def _serve_turns(folder: str) -> None:
+    async with quorate.Cluster.local(3, folder=folder, timeout_s=60) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Sender)
+            host.agents.register(EventualSender)
+        await serve({"turns": partial(_turns, cluster)})
 
 
 async def _serve(folder: str) -> None:
@@ -81,4 +145,4 @@ async def _serve(folder: str) -> None:
 if __name__ == "__main__":
     if not Path(quorate.__file__).is_relative_to(sys.argv[2]):
         sys.exit(f"imported {quorate.__file__}, not the package in {sys.argv[2]}")
-    asyncio.run(_serve(sys.argv[1]))
+    asyncio.run((_serve_turns if sys.argv[3] == "turns" else _serve)(sys.argv[1]))

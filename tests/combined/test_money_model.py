@@ -102,7 +102,7 @@ class Account(quorate.Agent):
 
         async def charge():
             await other.debit(cents)
-            await asyncio.sleep(1)
+            await pass_time(1)
 
         await quorate.step("charge", charge, undo=lambda _: other.credit(cents))
 
