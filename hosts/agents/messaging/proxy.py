@@ -241,7 +241,8 @@ class AgentProxy(_Names):
             consistency: The level of the turn's writes that specify none: `"strong"`, `"session"`
                 or `"eventual"`.
             delivery: `"at_most_once"`, `"at_least_once"` or `"exactly_once"`. By default, a strong
-                turn's tell is handled once if the turn commits.
+                turn's tell is handled once if the turn commits, and the call of a handler or a run
+                takes effect once across its attempts.
             priority: `"high"`, `"normal"` (the default) or `"low"`.
             request_id: Makes a call idempotent. A repeat within an hour gets the first result.
             retry: The number of attempts, or a `Retry`. An ask is retried after transient failures,
