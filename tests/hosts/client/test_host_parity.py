@@ -67,7 +67,8 @@ async def topics(one: Client) -> None:
     watch = topic.watch("tea.*")
     for subject in ("tea.1", "tea.1", "salt"):
         await topic.publish(subject, tea, consistency="strong", request_id=subject)
-    assert (await topic.publish("tea.2", tea, session=one.session())).achieved == "session"
+    receipt = await topic.publish("tea.2", tea, consistency="session", session=one.session())
+    assert receipt.achieved == "session"
     assert (await anext(watch)).value == tea
     assert (await anext(topic.watch("tea.*", after=watch.cursor))).subject == "tea.2"
     assert ((await topic.info())["ttl"], await topic.forget("nobody")) == (9000, False)
