@@ -10,6 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core import usage_warnings
 from quorate.hosts.model import durable_message
 from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.test_repeated_work import Wallet
 
 
 @pytest.fixture(autouse=True)
@@ -133,41 +134,30 @@ def test_dropping_unread_messages_is_reported(monkeypatch, usage_log, bug):
         on_host(scenario)
 
 
-async def handle_one(host, source, call, failures, options):
-    account, attempts = await host.agents.start(Account, name="account:1"), []
-
-    async def handle(_):
-        proxy = account.options(delivery="exactly_once", **options)
-        if call == "put":
-            await host.queue("payouts").put(1, delivery="exactly_once", **options)
-        elif call == "ask":
-            await proxy.credit()
-        else:
-            proxy.tell.credit()
-        attempts.append(1)
-        if len(attempts) <= failures:
-            raise ConnectionError
-
-    consumer = host.queue("q") if source == "queue" else host.topic("t").watch(group="g", after=0)
-    worker = asyncio.create_task(consumer.work(handle))
-    await host.queue("q").put(1)
-    await host.topic("t").publish("s", 1, consistency="strong")
-    await pause(30)
-    worker.cancel()
-    assert len(attempts) == failures + 1
-
-
 @pytest.mark.parametrize("source", ["queue", "topic"])
-@pytest.mark.parametrize("call", ["put", "ask", "tell"])
-def test_exactly_once_in_a_retried_handler_is_reported(usage_log, source, call):
-    on_host(lambda host: handle_one(host, source, call, 0, {}))
-    on_host(lambda host: handle_one(host, source, call, 2, {"request_id": "r"}))
-    assert not usage_log()
-    on_host(lambda host: handle_one(host, source, call, 2, {}))
-    assert [source in text for text in usage_log()] == [True]
+@pytest.mark.parametrize("options", [{}, {"request_id": "r"}])
+def test_exactly_once_takes_effect_once_in_a_retried_handler(usage_log, source, options):
+    async def scenario(host):
+        wallet, attempts = host.agents.get(Wallet, "wallet"), []
+        other = host.agents.get(Wallet, "other")
 
+        async def handle(_):
+            await host.queue("payouts").put(1, delivery="exactly_once", **options)
+            await wallet.options(delivery="exactly_once", **options).add("ask")
+            other.options(delivery="exactly_once", **options).tell.add("tell")
+            attempts.append(1)
+            if len(attempts) < 3:
+                raise ConnectionError
 
-def test_a_handler_that_forgets_its_failures_is_detected(monkeypatch, usage_log):
-    monkeypatch.setattr("quorate.hosts.topics.consumers.REPEATED_MESSAGES_MAX", 0)
-    on_host(lambda host: handle_one(host, "topic", "put", 2, {}))
+        queue, topic = host.queue("q"), host.topic("t")
+        consumer = queue if source == "queue" else topic.watch(group="g", after=0)
+        worker = asyncio.create_task(consumer.work(handle))
+        await queue.put(1)
+        await topic.publish("s", 1)
+        await pause(10)
+        worker.cancel()
+        assert len(attempts) == 3 and (await host.queue("payouts").describe())["put_total"] == 1
+        assert await wallet.read("ask") == await other.read("tell") == 1
+
+    on_host(scenario)
     assert not usage_log()
