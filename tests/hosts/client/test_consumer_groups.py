@@ -45,7 +45,7 @@ async def running(*work):
 
 @scenario
 async def test_a_publish_is_strong_and_a_second_pattern_is_refused():
-    async with served() as host, connected(host) as client:
+    async with connected() as (_, client):
         topic = client.topic("t")
         assert (await topic.publish("a", 1)).achieved == "strong"
         assert (await topic.publish("a", 2, durable=False)).achieved == "eventual"
