@@ -47,6 +47,7 @@ from quorate.hosts.ai.approval_gate import AskFirst
 from quorate.hosts.ai.approvals import OVERTAKEN, Approvals
 from quorate.hosts.ai.context_trimming import Shortener
 from quorate.hosts.ai.conversation import (
+    NO_CUT,
     WHOLE,
     Conversation,
     Entry,
@@ -888,13 +889,7 @@ class Chat(Agent):
             Refused: The chat is answering a question.
             UsageError: `after` is not a non-negative integer.
         """
-        await self._check_quiet()
-        event = {"cut": _number("after", after)}
-        before = await self._transcript.visible()
-        (left := before.copy()).apply(event)
-        await self._erase_runs(before.entries, left.entries)
-        await self._transcript.settle()
-        await self._append(event)
+        await self._delete_messages({"cut": _number("after", after)}, lambda _: 0)
 
     async def delete_oldest(self, up_to: int | None = None) -> int:
         """Delete the start of the conversation with its files, also from the runs of its answers.
@@ -912,16 +907,24 @@ class Chat(Agent):
             Refused: The chat is answering a question.
             UsageError: `up_to` is not a non-negative integer.
         """
+        up_to = up_to if up_to is None else _number("up_to", up_to)
+        return await self._delete_messages({"cut": NO_CUT}, lambda kept: kept.count_oldest(up_to))
+
+    async def _delete_messages(self, cut: Event, oldest: Callable[[Conversation], int]) -> int:
+        """Apply a cut, and delete the `oldest` entries. Return how many messages those had."""
         await self._check_quiet()
-        before, stored = await self._transcript.visible(), await self._transcript.read()
-        if stored.last_run and self._is_open(stored.last_run):  # a replay needs its context
-            raise Refused(f"chat {self.name!r} is answering: wait for run {stored.last_run!r}")
-        if await self._transcript.settle() != before.version:
-            before = stored
-        count = before.count_oldest(up_to if up_to is None else _number("up_to", up_to))
-        await self._erase_runs(before.entries, before.entries[count:])
-        await self._room.rebase(before, count)
-        return sum(len(entry.lines) for entry in before.entries[:count])
+        before = await self._transcript.visible()
+        (after := before.copy()).apply(cut)
+        count = oldest(after)
+        may_replay = bool(before.last_run) and self._is_open(before.last_run)
+        if count and may_replay:
+            raise Refused(f"chat {self.name!r} is answering: wait for run {before.last_run!r}")
+        await self._erase_runs(before.entries, after.entries[count:])
+        await self._transcript.settle()
+        if await self._append(cut) != after.version or may_replay:
+            return 0
+        await self._room.compact(after, count)
+        return sum(len(entry.lines) for entry in after.entries[:count])
 
     async def _erase_runs(self, before: list[Entry], after: list[Entry]) -> None:
         """Empty the runs of all answers but those that the conversation still has in full."""

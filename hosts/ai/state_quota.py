@@ -12,17 +12,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import LimitExceeded
 from quorate.hosts.agents.state.internal_api import delete_events, size_after_turn
-from quorate.hosts.ai.conversation import Conversation
+from quorate.hosts.ai.conversation import Conversation, Entry
 from quorate.hosts.ai.files import FILES
 from quorate.hosts.ai.transcript import BASE, LOG, Transcript
+from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
 
 UNSWEPT: Final = "chat.unswept"
 """Holds the ranges [first, last] of events that the base has replaced, until they are deleted."""
-DELETES_MAX: Final = 100
-"""For one turn."""
+DELETES_MAX: Final = 5000
+"""For the events of one turn, and again for its files."""
 EXCHANGE_BYTES_MAX: Final = 995_000
 SPARE_BYTES_MAX: Final = 1 << 20
 """For the pending questions, the approvals and the notes."""
@@ -40,6 +41,10 @@ class Room:
         self.exchange_bytes_max = min(EXCHANGE_BYTES_MAX, self.bytes_max // 4)
         reserved = self.exchange_bytes_max + min(SPARE_BYTES_MAX, self.bytes_max // 8)
         self.usable_bytes = self.bytes_max - reserved
+
+    @property
+    def _deletes_max(self) -> int:
+        return min(DELETES_MAX, self._state.begin(current_turn.get()).limits.writes_max // 3)
 
     async def missing_bytes(self, files_bytes: int) -> int:
         """In a turn: return what must be freed for an answer whose question has such files."""
@@ -61,11 +66,18 @@ class Room:
         if await self._sweep():
             return True
         conversation = await self._transcript.read()
-        files = (file for entry in conversation.entries for file in entry.files)
-        used = {key for file in files for key in file.part_keys()}
-        if unused := [key async for key in self._state.keys(FILES) if key not in used]:
+        if unused := await self._unused_files(conversation.entries):
             return await self._delete(unused)
-        return conversation.has_garbage() and await self.rebase(conversation, 0)
+        return conversation.has_garbage() and await self._rebase(conversation, 0)
+
+    async def compact(self, conversation: Conversation, forgotten: int) -> None:
+        """In a turn: delete the first `forgotten` entries, and what no other entry needs."""
+        await self._rebase(conversation, forgotten)
+        await self._delete(await self._unused_files(conversation.entries[forgotten:]))
+
+    async def _unused_files(self, entries: list[Entry]) -> list[str]:
+        used = {key for entry in entries for file in entry.files for key in file.part_keys()}
+        return [key async for key in self._state.keys(FILES) if key not in used]
 
     async def erase(self) -> bool:
         """In a turn: take one step towards an empty state. Return False if none is left."""
@@ -74,17 +86,16 @@ class Room:
         old, empty = await self._transcript.read(), Conversation()
         empty.version, empty.stored = old.version, old.stored
         if old.stored or old.base(0) != empty.base(0):
-            return await self.rebase(empty, 0)
-        keys = [key for key in await self._state.keys(limit=DELETES_MAX) if key != BASE]
+            return await self._rebase(empty, 0)
+        keys = [key for key in await self._state.keys(limit=self._deletes_max) if key != BASE]
         return bool(keys) and await self._delete(keys)
 
     async def _delete(self, keys: list[str]) -> bool:
-        for key in keys[:DELETES_MAX]:
+        for key in keys[: self._deletes_max]:
             await self._state.delete(key, consistency="strong")
         return True
 
-    async def rebase(self, conversation: Conversation, forgotten: int) -> bool:
-        """In a turn: compact the log, without the first `forgotten` entries."""
+    async def _rebase(self, conversation: Conversation, forgotten: int) -> bool:
         base = conversation.base(forgotten)
         kept = {number for first, last, _ in base["kept"] for number in range(first, last + 1)}
         unswept: list[list[int]] = await self._state.get(UNSWEPT, default=[])
@@ -101,7 +112,7 @@ class Room:
     async def _sweep(self) -> bool:
         ranges: list[Any] = [list(one) for one in await self._state.get(UNSWEPT, default=[])]
         numbers: list[int] = []
-        while ranges and len(numbers) < DELETES_MAX:
+        while ranges and len(numbers) < self._deletes_max:
             numbers.append(ranges[0][0])
             ranges[0][0] += 1
             if ranges[0][0] > ranges[0][1]:

@@ -13,6 +13,7 @@ from quorate.ai import Chat
 from quorate.hosts.agents.runs.private_runs import PrivateRuns
 from quorate.hosts.agents.runs.retention import PARTS
 from quorate.hosts.agents.runs.rows import RUNS
+from quorate.hosts.agents.state.keys import NAMESPACE as STATE
 from quorate.hosts.ai import context_trimming, stream_errors
 from quorate.hosts.ai.conversation import Conversation, exchange
 from quorate.hosts.ai.state_quota import Room
@@ -164,9 +165,9 @@ async def test_a_full_chat_refuses_questions_until_its_oldest_messages_are_delet
         assert (await chat.say("?")).output == "ok"
 
 
-def secrets_in_runs(host):
+def stored_secrets(host):
     machine = host.runtime.group.machine
-    data = b"".join(row.value for ns in (RUNS, *PARTS) for row in machine.kv_rows("", ns))
+    data = b"".join(row.value for ns in (RUNS, *PARTS, STATE) for row in machine.kv_rows("", ns))
     return [number for number in range(4) if f"secret {number}".encode() in data]
 
 
@@ -177,9 +178,9 @@ async def delete_secrets(how):
             await chat.say(f"secret {number}")
         await chat.say("secret 3", replaces=5)
         await pause(1)
-        assert secrets_in_runs(host) == [0, 1, 2, 3]
+        assert stored_secrets(host) == [0, 1, 2, 3]
         if how == "cut":
-            await chat.cut(3)
+            await chat.cut(2)
         elif how == "delete_oldest":
             assert await chat.delete_oldest(1) == 2
         else:
@@ -190,7 +191,7 @@ async def delete_secrets(how):
             await cluster.kill((await cluster.leader()).id)
             host = await cluster.leader()
         await pause(5)
-        return secrets_in_runs(host)
+        return stored_secrets(host)
 
 
 @pytest.mark.parametrize(
@@ -203,7 +204,7 @@ async def delete_secrets(how):
         ("stop, and lose the leader", []),
     ],
 )
-def test_deleted_messages_leave_no_text_in_runs(how, left):
+def test_deleted_messages_leave_no_text(how, left):
     assert run_scenario(delete_secrets(how)) == left
 
 

@@ -19,7 +19,7 @@ EXCHANGES = 12
 
 class Compacted(Parrot):
     async def compact(self):
-        await self._room.rebase(await self._transcript.read(), 0)
+        await self._room.compact(await self._transcript.read(), 0)
 
     async def read_cold(self):
         return len((await Transcript(self._activation, self._pending_runs).read()).entries)
