@@ -88,7 +88,7 @@ def holds_no_key(queue: job_queue.Queue, id_: bytes, old: JobRow, new: JobRow | 
     """The later jobs of a key start while an earlier one waits for its retry."""
 
 
-def finds_no_turn(delivery: str | None) -> None:
+def finds_no_turn(delivery: str | None, jobs: object) -> None:
     """A job is enqueued at once instead of with its turn's commit."""
 
 

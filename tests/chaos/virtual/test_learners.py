@@ -20,6 +20,8 @@ DEAD_AFTER_S = 4
 
 
 class Cart(quorate.Agent):
+    consistency = "eventual"
+
     async def add(self, item):
         await self.state.put("items", [*await self.items(), item])
 
