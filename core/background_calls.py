@@ -78,6 +78,18 @@ def begin_background(
     return call_context.set(_new_work((rng, until, intercept, _gate_in(call_context.get()))))
 
 
+class InterceptingGate(NamedTuple):
+    """Shows a turn's calls to `intercept`, without making them background work."""
+
+    intercept: Intercept
+    outer: BackgroundWork | OutputGate | None
+
+    async def enter(self) -> None:
+        """See `OutputGate`."""
+        if (gate := _gate_in(self.outer)) is not None:
+            await gate.enter()
+
+
 def _gate_in(context: BackgroundWork | OutputGate | None) -> OutputGate | None:
     return context.gate if isinstance(context, BackgroundWork) else context
 
@@ -113,7 +125,7 @@ async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: An
             return await resend(call, *args, **options)
     if (work := call_context.get()) is None:
         return await call(*args, **options)
-    intercept = work.intercept if type(work) is BackgroundWork else None
+    intercept = getattr(work, "intercept", None)  # a gate may have one too
     if intercept and (once := intercept(call, args, options)):
         return await once
     now, timeout = asyncio.get_running_loop().time, options.get("timeout")

@@ -1,9 +1,10 @@
 """Makes the calls of a handler or a step take effect once across its attempts.
 
 An attempt may take another path than the last one, so a call is identified by its content, and by
-the number of equal calls that had an effect before it in the same attempt. The agent stores the
-result of an ask under that ID. Any other call leaves a receipt. Both name their *owner*, the job,
-message or run, and are kept until it is done: see `agents/state/deduplication.py`.
+the number of equal calls that had an effect before it in the same attempt, since a step last saved
+its progress. The agent stores the result of an ask under that ID. Any other call leaves a receipt.
+Both name their *owner*, the job, message or run, and are kept until it is done: see
+`agents/state/deduplication.py`.
 """
 
 from __future__ import annotations
@@ -106,6 +107,7 @@ class RepeatedWork(Attempt):
     """Its calls are then ordinary ones, as during a rolling upgrade. A failed attempt is not over,
     because its thread may go on beside the next attempt."""
     _outer: Attempt | None = None
+    _progress = ""
 
     def __init__(self, owner: str, part: object) -> None:
         super().__init__(owner, part)
@@ -140,9 +142,13 @@ class RepeatedWork(Attempt):
         """Return the request ID with which to retry a failed job of an earlier attempt, or ""."""
         return self.identify().hex()
 
+    def continue_from(self, progress: bytes) -> None:
+        """Count the following calls from this encoded value, at which an attempt can resume."""
+        self._progress = blake2b(codec.canonical(progress)).hexdigest()
+
     def _claim(self, recipient: str, content: str) -> str:
-        text = f"{self.owner}\0{self._part}\0{recipient}\0{content}".encode(errors="surrogatepass")
-        stem = blake2b(text, digest_size=12).hexdigest()
+        text = f"{self.owner}\0{self._part}\0{self._progress}\0{recipient}\0{content}"
+        stem = blake2b(text.encode(errors="surrogatepass"), digest_size=12).hexdigest()
         count = self._counts[stem] = self._counts.get(stem, 0) + 1
         if max(count, len(self._counts)) >= DISTINCT_CALLS_MAX:
             self.is_over = True
@@ -245,6 +251,7 @@ class RepeatedWork(Attempt):
         self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
     ) -> Awaitable[Any] | None:
         """Publish once. A weak publish could be lost after its receipt, so it gets none."""
+        self.has_effect = True
         if call.__name__ != "publish" or self.leaves_to_turn():
             return None
         if options.get("consistency") not in (None, "strong"):

@@ -378,3 +378,58 @@ async def test_a_recorded_ask_keeps_its_deadline():
         run = await start(host, lambda _: host.agents.get(Wallet, "wallet").hang())
         with pytest.raises(quorate.OutcomeUnknown, match="deadline"):
             await asyncio.wait_for(run, 15)
+
+
+async def test_a_step_that_resumes_from_its_progress_loses_no_equal_call():
+    async with cluster_of() as (_, host):
+        wallet = host.agents.get(Wallet, "wallet")
+
+        async def work():
+            await wallet.add("before")
+            for done in range(quorate.saved_progress(0), 5):
+                await wallet.add("rows")
+                TURNS["rounds"] += 1
+                if TURNS["rounds"] == 4:
+                    raise ConnectionError("the ledger is down")
+                quorate.save_progress(done + 1)
+
+        await (await start(host, lambda _: quorate.step("work", work, retry=2)))
+        assert [await wallet.read("before"), await wallet.read("rows")] == [1, 5]
+
+
+class Shop(quorate.Agent):
+    async def order(self, is_unknown, releases):
+        wallet = self.agents.get(Wallet, "wallet")
+        await wallet.add("reserved")
+        try:
+            raise quorate.OutcomeUnknown("no answer") if is_unknown else PermissionError()
+        finally:
+            if releases:
+                await wallet.add("released")
+
+    async def count(self, in_store):
+        host = HERE["host"]
+        await (host.store("s").events("log").append(1) if in_store else host.kv.increment("count"))
+
+
+@pytest.mark.parametrize(
+    ("is_unknown", "releases", "reserved"), [(False, False, 4), (True, True, 4), (True, False, 1)]
+)
+async def test_the_calls_of_a_method_are_new_after_it_has_raised(is_unknown, releases, reserved):
+    async with cluster_of() as (_, host):
+
+        async def handler(_):
+            for _ in range(2):
+                with pytest.raises((PermissionError, quorate.OutcomeUnknown)):
+                    await host.agents.get(Shop, "shop").order(is_unknown, releases)
+
+        await handle_twice(host, handler)
+        assert await host.agents.get(Wallet, "wallet").read("reserved") == reserved
+        assert await a_day_passes(host) == 0
+
+
+async def test_an_ask_that_writes_only_kv_or_a_store_is_not_repeated():
+    async with cluster_of() as (_, host):
+        HERE["host"], shop = host, host.agents.get(Shop, "shop")
+        await handle_twice(host, lambda _: asyncio.gather(shop.count(False), shop.count(True)))
+        assert await host.kv.get("count") == await host.store("s").events("log").version() == 1

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from typing import Any, cast
 
 from quorate.core.background_calls import call_context
 from quorate.core.errors import OutcomeUnknown
@@ -22,6 +22,7 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.core.usage_warnings import warn_once
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
+from quorate.hosts.agents.activation.asked_method import AskedMethod
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
@@ -31,7 +32,7 @@ from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status
 from quorate.hosts.model.log_context import belong_to, working
 from quorate.hosts.model.message import HAS_EFFECT, MIN_VERSION, NO_ARGUMENTS, Message
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RETRY_ID, RepeatedWork
+from quorate.hosts.model.repeated_attempts import IMPLICIT, RETRY_ID
 from quorate.hosts.model.turn import (
     COMMITTING,
     ENDED,
@@ -269,7 +270,7 @@ async def _run_traced(
 def _attempt_of(activation: Activation, options: dict[str, Any]) -> AbstractContextManager[object]:
     """Return the attempt that a turn is, if its sender may repeat it without the program's ID."""
     if IMPLICIT in options:  # a method that only calls others is repeated, but not their effects
-        return RepeatedWork(options.get(OWNER, ""), options.get("request_id"))
+        return AskedMethod(activation, options)
     if GUARANTEED not in options or "request_id" in options:
         return nullcontext()
     return fingerprints.attempting(fingerprints.Attempt(activation.name, options[GUARANTEED]))
@@ -315,7 +316,7 @@ async def run_method(
     else:
         value = call_method(activation, turn, method)
         if method.waits:
-            value = await value
+            value = await (_asked_method().follow_method(value) if is_implicit else value)
         if method.signature is not None and message.kind == "ask":
             method.signature.check_answer(value)
         if (flood := activation.sharing.flood) and not turn.shared:
@@ -345,9 +346,12 @@ async def run_method(
     return value
 
 
+def _asked_method() -> AskedMethod:
+    return cast(AskedMethod, fingerprints.current_attempt.get())
+
+
 def _has_effect(turn: Turn) -> bool:
-    work = fingerprints.current_attempt.get()
-    has_sent = turn.recipients or turn.jobs or (isinstance(work, RepeatedWork) and work.has_effect)
+    has_sent = turn.recipients or turn.jobs or _asked_method().has_effect
     return bool(has_sent or turn.marks or (turn.buffer and turn.buffer.has_writes))
 
 

@@ -7,8 +7,8 @@ Values are compared instead of versions, which works alike for all consistency l
 from __future__ import annotations
 
 from collections.abc import Mapping
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple
-from zlib import crc32
 
 from quorate.consistency.store.visible_state import REGISTER, View
 from quorate.core.errors import CompareFailed
@@ -18,12 +18,12 @@ from quorate.hosts.model.turn import current_turn
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
 
-SEEN_KEYS_MAX: Final = 3000
+SEEN_KEYS_MAX: Final = 2200
 """The digests that fit into a row beside the largest result."""
 
 
 def _digest(value: bytes | None) -> int:
-    return crc32(value or b"")
+    return int.from_bytes(blake2b(value or b"", digest_size=8).digest(), signed=True)
 
 
 class StepReads(NamedTuple):
@@ -36,7 +36,11 @@ class StepReads(NamedTuple):
         """Note a read. Operations on CRDTs and appends to event logs overwrite nothing."""
         is_plain = view.type == REGISTER or not view.exists
         if is_plain and keys.agent == self.activation.name and not keys.is_hidden(key):
-            self.digests[_digest(key.encode())] = _digest(view.value)
+            turn = current_turn.get()
+            buffer = turn and turn.buffer
+            # A step that reads its own write learns nothing about the value that it replaces.
+            if not (buffer and (key in buffer.strong or key in buffer.puts)):
+                self.digests[_digest(key.encode())] = _digest(view.value)
 
     async def checked(self, seen: Mapping[int, int], what: str) -> dict[int, int]:
         """Check the step's writes against what its run has `seen`, and return `StepRow.seen`.

@@ -40,6 +40,16 @@ class Account(quorate.Agent):
     async def store(self, balance):
         await self.state.put("balance", balance)
 
+    async def store_and_read(self, balance):
+        await self.store(balance)
+        return await self.balance()
+
+    async def get(self, key):
+        return await self.state.get(key)
+
+    async def put(self, key, value):
+        await self.state.put(key, value)
+
     async def add(self, amount):
         await self.state.update("balance", lambda balance: balance + amount, default=100)
 
@@ -111,7 +121,7 @@ async def test_a_step_with_an_undo_finishes_and_is_undone(case):
 
 @pytest.mark.parametrize(
     ("other", "write", "balance"),
-    [(5, "store", None), (0, "store", 20), (5, "add", 25), (5, "blind", 20)],
+    [(5, "store", None), (0, "store", 20), (5, "add", 25), (5, "blind", 20), (5, "read", None)],
 )
 async def test_a_step_does_not_overwrite_what_its_run_has_not_seen(other, write, balance):
     async def body(agent):
@@ -119,7 +129,8 @@ async def test_a_step_does_not_overwrite_what_its_run_has_not_seen(other, write,
             await quorate.step("read", agent.balance)
             await quorate.step("own write", agent.store, 100.0)
         await quorate.receive("go on")
-        await quorate.step("write", *((agent.add, -80) if write == "add" else (agent.store, 20)))
+        store = agent.store_and_read if write == "read" else agent.store
+        await quorate.step("write", *((agent.add, -80) if write == "add" else (store, 20)))
 
     async with one_on_b(Account) as (cluster, account):
         run = await start(cluster, account.go(), body)
@@ -155,3 +166,13 @@ def test_an_injected_bug_is_found(monkeypatch, bug, test, arguments):
     monkeypatch.setattr(*bug)
     with pytest.raises(AssertionError):
         run_test(test, **arguments)
+
+
+async def test_keys_with_equal_checksums_do_not_conflict():
+    async def body(agent):
+        await quorate.step("write", agent.put, "buckeroo", 1)
+        await quorate.step("read", agent.get, "buckeroo")
+        await quorate.step("write another", agent.put, "plumless", 2)  # it has the same CRC-32
+
+    async with one_on_b(Account) as (cluster, account):
+        await (await start(cluster, account.go(), body))
