@@ -294,7 +294,7 @@ class StreamWriter:
             await asyncio.sleep(0)  # yield to other work
         self._forget_read()
         turn.until = 0.0
-        while self._is_full:
+        while self._is_full and self._stop_turn is None:
             await self._wait_read()
         if self.limit_s:
             turn.until = self._clock() + self.limit_s
@@ -362,10 +362,11 @@ class StreamWriter:
 
         Only the generator can tell, by ending or by yielding again.
         """
-        if turn is None or turn.shared or self._room or not 0 < self.count == self._sent:
+        if turn is None or turn.shared or not 0 < self.count == self._sent:
             return False
         self._stop_turn = stop_turn
         turn.until = turn.until or self._clock() + FINISH_S
+        resolve(self._room)  # the item that it has just yielded may have filled the window
         return True
 
     def skip_unsent(self) -> None:
