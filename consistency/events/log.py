@@ -528,7 +528,10 @@ class EventLog:
         if place is None or place == 0:
             return {}
         if isinstance(place, int) and how.is_number(place):
-            return await self._after(place - 1, how)
+            version = await self._version(place - 1, how)
+            # In a log with only weak events, no position is a number.
+            if self._level or self._strong.length() or not version.keys() - {STRONG}:
+                return await self._after(place - 1, how)
         if isinstance(place, int):
             return await self._reading.before_stamp(place, how)
         return {s: number - 1 for s, number in named.check_version(place).items()}
