@@ -149,11 +149,11 @@ class Machine(MachineReads):
             fx, meta.get("agents", 0), meta.get("agent_downs", 0), meta.get("agents_dying", 0)
         )
         owners = self._agent_owners = AgentOwners(fx, hung, rows)
-        deaths = self._agent_deaths = AgentDeaths(fx, rows, owners)
-        self._agent_links = AgentLinks(fx, rows, deaths)
-        self._agents = AgentBindings(fx, hung, rows, owners, deaths)
         self.tombstones = Tombstones(fx, self._kv, lambda: self.command_version)
         self._stamped = TimestampedRecords(fx, self._kv, self.tombstones)
+        deaths = self._agent_deaths = AgentDeaths(fx, rows, owners, self._stamped.on_agent_stopped)
+        self._agent_links = AgentLinks(fx, rows, deaths)
+        self._agents = AgentBindings(fx, hung, rows, owners, deaths)
         self._agent_commit = AgentCommit(fx, hung, rows, self._stamped, self.large_value)
 
     def _handler_table(self) -> dict[int, Callable[[list[Any]], Result]]:

@@ -18,7 +18,7 @@ from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES
 from quorate.core.machine.tombstones import Tombstones
-from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS, WriteBatch
+from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS, STOPPED_AGENTS, WriteBatch
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 _WIDE: Final = b"\x82\x1b"
@@ -144,6 +144,13 @@ class TimestampedRecords:
         fx.stamped.update(range(fx.revision + 1, revision + 1))
         fx.revision, self._kv.count = revision, count
         return answers
+
+    def on_agent_stopped(self, name: str) -> None:
+        """Record the stop if the agent has stored messages, so that they cannot undo it."""
+        fx, start = self._fx, f"{AGENT_MESSAGES}\0{name}".encode()
+        has_messages = fx.scan(KV, start + b"*", start + b"+", limit=1)
+        if has_messages and self._tombstones.version() >= SAFE_DEFAULTS_VERSION:
+            self.write(fx.revision, STOPPED_AGENTS, name, b"", 0)
 
     def write(
         self, revision: int, ns: str, key: str, value: bytes | None, stamp: int

@@ -17,6 +17,8 @@ from quorate.core.machine.store import TABLES, Store
 EVENT_FIELDS: Final = 8
 AGENT_MESSAGES: Final = "quorate.told"
 """The namespace of durable messages to agents. The agent runtime is notified of writes to it."""
+STOPPED_AGENTS: Final = "quorate.told.stopped"
+"""The namespace of agents that stopped with stored messages. A row's revision is the stop's."""
 OPEN_RUNS: Final = "quorate.runs.open"
 """The namespace of unfinished runs. The agent runtime is notified of writes to it."""
 STEPS: Final = "quorate.steps"

@@ -6,15 +6,19 @@ sender's queue in order. The parts are separated by `*`, which agent names canno
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.errors import Unavailable
 from quorate.core.machine import commands
 from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.machine.write_batch import AGENT_MESSAGES, STOPPED_AGENTS
 from quorate.core.retry import Retry, error_classes
 from quorate.core.tracing import Carried
 from quorate.hosts.user_code.remote_errors import class_name
+
+if TYPE_CHECKING:
+    from quorate.core.machine.machine import Machine
 
 DEAD: Final = "quorate.dead"
 """The namespace that lists dead letters by time and message key. A value is the agent's class, or
@@ -63,6 +67,8 @@ class DurableMessage(NamedTuple):
     """The encoded class and options with which its agent is started if it does not exist."""
     is_default: bool = False
     """Whether its sender named no `delivery`."""
+    is_awaited: bool = False
+    """Whether it waits for the ask that follows it, so as not to overtake its sender's others."""
 
     def retried(self, retry: Retry) -> DurableMessage:
         """Return the message with this retry policy."""
@@ -95,6 +101,13 @@ def waits(data: bytes) -> bool:
     """Whether a record holds a message that is to be handled."""
     message = read_message(data)
     return message is not None and not message.why
+
+
+def precedes_stop(machine: Machine, key: str) -> bool:
+    """Return whether a message's agent has stopped since the message was stored or retried."""
+    stop = machine.kv_get(target_of(key), STOPPED_AGENTS)
+    row = stop and machine.kv_get(key, AGENT_MESSAGES)
+    return bool(stop and row and row.mod_revision < stop.mod_revision)
 
 
 def key_of(target: str, life: int, epoch: int, number: int, priority: str = "normal") -> str:

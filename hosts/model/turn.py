@@ -92,7 +92,7 @@ class Turn:
     marks: list[Mark] = field(default_factory=list)
     recipients: dict[str, list[Any]] | None = None
     """Each agent to which its commit sends a stored tell -> the tells that an ask would release."""
-    jobs: dict[tuple[str, str], Any] | None = None
+    jobs: dict[str, dict[str, Any]] | None = None
     """The jobs that it has added to its commit, by queue and ID."""
     on_closed: list[Callable[[], object]] = field(default_factory=list)
     """Called when the turn is over, however it ended."""

@@ -169,6 +169,21 @@ class JobOutbox(LeaderTask):
         """Whether a job with the caller's own ID can be part of a commit."""
         return self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
+    async def stored(
+        self, turn: Turn, ref: QueueRef, values: Mapping[str, bytes], change: WriteKeywords
+    ) -> dict[str, bytes]:
+        """Return the values as a turn's commit carries them: uploaded, if they do not fit it."""
+        buffer, stored = activation_of(turn).state.begin(turn), dict[str, bytes]()
+        size_bytes = uploads = 0
+        for suffix, data in values.items():
+            if buffer.must_upload(len(data), size_bytes, uploads):
+                stored[suffix] = await self._group.large.upload(data, change.get("timeout"))
+                uploads += 1
+            else:
+                stored[suffix] = await ref.stored(data, change)
+            size_bytes += len(stored[suffix])
+        return stored
+
     def add(
         self,
         turn: Turn,
@@ -193,7 +208,7 @@ class JobOutbox(LeaderTask):
         encoded = encode_options(options)
         if jobs and self._room(ref.name) < len(jobs):
             raise checks.full(ref.name)
-        rows, added = list[tuple[str, bytes]](), list[_TurnJob[Any]]()
+        rows, commits, added = list[tuple[str, bytes]](), list[Outgoing](), list[Job[Any]]()
         for own_id, value, stored in jobs:
             position = self._id()
             view: View = {"id": own_id or position, "data": value, "key": options.key}
@@ -203,14 +218,15 @@ class JobOutbox(LeaderTask):
             if is_reference(stored):
                 outgoing.prepare = partial(_add_upload, stored)
             view["carried"] = options.carried
+            commits.append(outgoing)
             added.append(_TurnJob(ref, view, turn, outgoing, is_releasable))
         buffer = holder.state.begin(turn)
         buffer.tell_all(rows, OUTBOX)
-        buffer.outgoing += (job.outgoing for job in added)
-        buffer.commits_alone |= any(job.outgoing.prepare for job in added)
+        buffer.outgoing += commits
+        buffer.commits_alone |= any(outgoing.prepare for outgoing in commits)
         turn.jobs = turn.jobs or {}
-        turn.jobs.update(((ref.name, job.id), job) for job in added)
-        return [*added]
+        turn.jobs.setdefault(ref.name, {}).update((job.id, job) for job in added)
+        return added
 
     def _id(self) -> str:
         """Return a new ID or position. These sort in the order of the puts."""
@@ -238,7 +254,13 @@ class JobOutbox(LeaderTask):
         while self._due:
             del self._due[queue := next(iter(self._due))]
             with suppress(QuorateError):  # the leader's next round sends them
-                await self._send(queue)
+                if await self._send(queue):  # there may be more than one command takes
+                    self._due[queue] = None
+
+    async def flush(self, queue: str) -> None:
+        """Move a queue's committed jobs into it, as far as it has room. Raises `Unavailable`."""
+        while await self._send(queue):
+            pass
 
     def _round(self) -> Coroutine[Any, Any, None]:
         return self._attempt("the delivery of the jobs of turns", self._send_all())
@@ -289,25 +311,51 @@ async def _add_upload(reference: bytes, buffer: TurnBuffer) -> None:
     buffer.uploads += (reference,)
 
 
-def uncommitted_job(queue: str, id_: str) -> Job[Any] | None:
-    """Return the job with this ID if the running turn has put it."""
+def uncommitted_jobs(queue: str) -> Mapping[str, Job[Any]]:
+    """Return the jobs of a queue that are in the running turn's commit, by ID."""
     turn = current_turn.get()
-    return turn.jobs.get((queue, id_)) if turn and turn.jobs and turn.can_write else None
+    return turn.jobs.get(queue, {}) if turn and turn.jobs and turn.can_write else {}
+
+
+async def release_jobs(queue: str, id_: str | None = None) -> None:
+    """Enqueue the running turn's jobs if it has any, or this one, because it now looks for them."""
+    turn, jobs = current_turn.get(), uncommitted_jobs(queue)
+    if turn is None or not (jobs if id_ is None else id_ in jobs):
+        return
+    if commit := _TurnJob.release_all(turn, queue):
+        await commit.ended.wait()
+        await activation_of(turn).host.services.job_outbox.flush(queue)
 
 
 class _TurnJob(Job[T]):
-    """A job that exists only once its turn has committed, or has released it by awaiting it."""
+    """A job that exists only once its turn has committed, or has released it by waiting for it."""
 
     def __init__(
         self, ref: QueueRef, view: View, turn: Turn, outgoing: Outgoing, is_releasable: bool
     ) -> None:
         super().__init__(ref, view)
-        self.outgoing = outgoing
+        self._outgoing = outgoing
         self._turn = turn
         self._is_releasable = is_releasable
         self._release: PendingCommit | None = None
 
-    def _take_from_turn(self) -> bool:
+    @staticmethod
+    def release_all(turn: Turn, queue: str) -> PendingCommit | None:
+        """Commit a turn's releasable jobs of a queue now. Return that commit, if there are any."""
+        assert turn.jobs is not None
+        jobs: dict[str, _TurnJob[Any]] = turn.jobs[queue]
+        released = [jobs.pop(id_) for id_ in list(jobs) if jobs[id_]._is_releasable]
+        if not released:
+            return None
+        holder = activation_of(turn)
+        commit, keys = holder.sharing.release(turn), {job._outgoing.key for job in released}
+        commit.buffer.rows += holder.state.begin(turn).take_back(keys)
+        for job in released:
+            job._release = commit
+            commit.buffer.outgoing.append(job._outgoing)
+        return commit
+
+    def _is_in_turn(self) -> bool:
         """Return whether the job can still be taken out of its turn's commit."""
         turn = self._turn
         if not turn.can_write:
@@ -318,7 +366,7 @@ class _TurnJob(Job[T]):
                 "the job after the turn"
             )
         assert turn.jobs is not None
-        return turn.jobs.pop((self._ref.name, self.id), None) is not None
+        return self.id in turn.jobs[self._ref.name]
 
     async def _wait_for_commit(self) -> None:
         turn = self._turn
@@ -330,14 +378,16 @@ class _TurnJob(Job[T]):
             await commit.ended.wait()
 
     def __await__(self) -> Generator[Any, None, Any]:
-        if self._take_from_turn():
-            self._release = activation_of(self._turn).sharing.release(self._turn, [self.outgoing])
+        if self._is_in_turn():
+            self.release_all(self._turn, self._ref.name)
         yield from self._wait_for_commit().__await__()
         return (yield from super().__await__())
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
-        if self._take_from_turn():
-            activation_of(self._turn).state.begin(self._turn).take_back([self.outgoing])
+        turn = self._turn
+        if self._is_in_turn() and turn.jobs:
+            del turn.jobs[self._ref.name][self.id]
+            activation_of(turn).state.begin(turn).take_back({self._outgoing.key})
         else:
             await self._wait_for_commit()
             await super().cancel(**change)

@@ -44,7 +44,8 @@ from quorate.hosts.queues.outbox import (
     JobOutbox,
     committing_turn,
     put_once,
-    uncommitted_job,
+    release_jobs,
+    uncommitted_jobs,
 )
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.queues.worker_messages import (
@@ -388,7 +389,7 @@ class Queue(Generic[V]):
             )
         self._unsaid = self._unsaid or outbox.unset(self.name, self._rules)
         await self._declare_rules(left_s)
-        stored = {suffix: await self._ref.stored(data, change) for suffix, data in values.items()}
+        stored = await outbox.stored(turn, self._ref, values, change)
         if named is not None:
             options = self._with_fingerprint(list(values.values()), options, change)
             await wait_for_earlier_turns()
@@ -396,7 +397,7 @@ class Queue(Generic[V]):
             for view in await outbox.jobs.known(left_s, self.name, ids):
                 jobs[ids[view["id"]]] = await self._stored_job(view, options, left_s)
             for id_, suffix in ids.items():
-                if job := uncommitted_job(self.name, id_):
+                if job := uncommitted_jobs(self.name).get(id_):
                     if is_reused(job.carried, options.carried):
                         raise reuse_error(f"queue {self.name!r}", id_)
                     jobs[suffix] = job
@@ -439,6 +440,7 @@ class Queue(Generic[V]):
         ttl_s = _take_ttl_s(ttl)
 
         async def take() -> Job[V]:
+            await release_jobs(self.name)
             workers = self._jobs.workers
             with workers.consumers.taking(self.name, 0, wait=wait):
                 if not wait and not (await self.describe())["depth"]:
@@ -529,7 +531,8 @@ class Queue(Generic[V]):
             NotFound: The job does not exist or has expired.
             Unavailable: The cluster did not answer in time.
         """
-        if job := uncommitted_job(self.name, id):
+        await release_jobs(self.name, id)
+        if job := uncommitted_jobs(self.name).get(id):
             return job
         ref, read = (
             self._ref,

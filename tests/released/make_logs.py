@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo
 
 from quorate.core import codec
 from quorate.core.machine import commands, ops
+from quorate.core.machine.agents import agent_commands
 from quorate.core.machine.jobs import job_commands as jobs
 from quorate.core.machine.jobs.job_commands import Options, Take
 from quorate.core.machine.large_values import hash_reference
@@ -123,6 +124,12 @@ def handled_messages(version):
     yield commands.put_stamped("agent*1*1", None, 0, AGENT_MESSAGES)
 
 
+def stop_with_messages(version):
+    yield commands.put_stamped("agent*1*1", ONE, 0, AGENT_MESSAGES)
+    yield agent_commands.agent_start("agent", "Kind")
+    yield agent_commands.agent_stop("agent")
+
+
 SCENARIOS = {
     comparisons: (3, 4, 7, 9, 10, 11),
     named_zones: (11,),
@@ -134,6 +141,7 @@ SCENARIOS = {
     crowded_requests: (7, 9),
     revoked_locks: (11,),
     handled_messages: (11,),
+    stop_with_messages: (11,),
 }
 """The command versions for which each scenario is stored."""
 

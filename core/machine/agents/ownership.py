@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from quorate.core import codec
@@ -162,9 +162,10 @@ SWEEP_AGENTS_MAX = 4096
 class AgentDeaths:
     """Stops agents. `things_max` limits the agents and rows handled by one command."""
 
-    __slots__ = ("_fx", "_owners", "_revision", "_rows", "_spent", "_waited", "_work", "things_max")
-
-    def __init__(self, fx: WriteBatch, rows: AgentRows, owners: AgentOwners) -> None:
+    def __init__(
+        self, fx: WriteBatch, rows: AgentRows, owners: AgentOwners, on_died: Callable[[str], None]
+    ) -> None:
+        self._on_died = on_died
         self._fx = fx
         self._rows = rows
         self._owners = owners
@@ -248,6 +249,7 @@ class AgentDeaths:
     def _die(self, record: AgentRecord, reason: str) -> None:
         rows, key = self._rows, record.name.encode()
         rows.erase(record, reason)
+        self._on_died(record.name)
         for owner in record.owners:
             self._owners.untie(owner, key)
         hung = rows.take_all(record.life, record.reminders)

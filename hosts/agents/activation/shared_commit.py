@@ -17,11 +17,11 @@ from quorate.core.tasks import start_task
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
 from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
-from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
+from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.commit import SHARED_WRITES_MAX
 from quorate.hosts.model.envelope import error_of, error_parts
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import FOLLOWS, Message
+from quorate.hosts.model.message import BEHIND, FOLLOWS, Message
 from quorate.hosts.model.turn import ENDED, HELD, RETURNED, Turn
 from quorate.hosts.user_code.failures import as_agent_error
 
@@ -49,8 +49,8 @@ class CommitSharing:
 
     _owner: CommitOwner
     pending: SharedCommit | None = None
-    _following: tuple[SharedCommit, ...] = ()
-    """The commits of what the running turn has released, which wait for `pending`."""
+    _following: SharedCommit | None = None
+    """The commit of what the running turn has released, which waits for `pending`."""
     is_off: bool = False
     """Whether no new commit is shared, because the agent has told a bounded mailbox."""
     flood: FloodDetector | None = None
@@ -65,7 +65,9 @@ class CommitSharing:
         if message.is_stored:
             return not self._owner.degraded
         if self.pending is not None and self.pending.is_for_stored:
-            return False
+            is_behind = BEHIND in (message.options or ())
+            if not is_behind or (self.pending.has_effects and not self._is_flooded(message)):
+                return False
         method = self._owner.cls.methods.get(message.method)
         if message.work is not None or method is None or method.durable is not None:
             return False
@@ -85,33 +87,24 @@ class CommitSharing:
         if self.pending is not None:
             self.pending.sealed.set()
 
-    def release(self, turn: Turn, outgoing: list[Outgoing], recipient: str = "") -> SharedCommit:
-        """Commit tells or a job of the running turn now, whatever becomes of the turn.
+    def release(self, turn: Turn) -> SharedCommit:
+        """Return a commit for tells or jobs of the running turn that no rollback takes back.
 
         The turn's later messages wait for that commit, and the turn fails with it.
         """
-        # A commit of its own keeps a tell behind the messages that wait for the one before.
-        if self._following and recipient not in (self._following[-1].turn.recipients or ()):
-            commit = self._following[-1]
+        commit = self._following or SharedCommit(self._owner, turn, None, 0, self._on_committed)
+        if self.pending is None:
+            self.pending = commit
         else:
-            commit = SharedCommit(self._owner, turn, None, 0, self._on_committed)
-            if self.pending is None:
-                self.pending = commit
-            else:
-                self._following += (commit,)
-        commit.buffer.rows += self._owner.state.begin(turn).take_back(outgoing)
-        commit.buffer.outgoing += outgoing
+            self._following = commit
         commit.turn.until = math.inf
-        if recipient:
-            commit.turn.recipients = {**(commit.turn.recipients or {}), recipient: []}
         turn.earlier_commit = commit
         self.hurry()
         return commit
 
     def advance(self, error: QuorateError | None) -> None:
-        """Forget the commit that has ended. Those that follow it fail with it."""
-        self.pending = self._following[0] if self._following else None
-        self._following = self._following[1:]
+        """Forget the commit that has ended. The one that follows it fails with it."""
+        self.pending, self._following = self._following, None
         if self.pending is not None and error is not None:
             self.pending.task.cancel()
             self.pending.end(error)
@@ -155,8 +148,17 @@ class CommitSharing:
         consent = self._owner.cls.cls.share_commits
         if consent is not None or turn.message.is_stored:
             return consent is not False
+        if (
+            self.pending
+            and self.pending.is_for_stored
+            and not cast(TurnBuffer, turn.buffer).has_writes
+        ):
+            return True  # its reply waits for that commit either way
+        return self._is_flooded(turn.message)
+
+    def _is_flooded(self, message: Message) -> bool:
         self.flood = self.flood or FloodDetector()
-        return self.flood.includes(self._owner, turn.message, self._owner.host.now())
+        return self.flood.includes(self._owner, message, self._owner.host.now())
 
     def _on_committed(self, asks: int, took_s: float) -> None:
         self.last_ended_at = self._owner.host.now()
@@ -207,6 +209,13 @@ class SharedCommit:
         self._timer = NO_TIMER if delay_s is None else loop.call_later(delay_s, self.sealed.set)
         self.task = start_task(loop, self._commit(), context=Context())
 
+    @property
+    def has_effects(self) -> bool:
+        """Whether it does more than to remove handled tells."""
+        buffer = self.buffer
+        is_changed = buffer.strong or buffer.has_local or buffer.undo
+        return bool(is_changed) or any(value is not None for _, _, value in buffer.rows)
+
     def absorb(self, turn: Turn) -> None:
         """Add the writes and the messages of a turn."""
         self.buffer.absorb(cast(TurnBuffer, turn.buffer))
@@ -228,7 +237,8 @@ class SharedCommit:
             self.turn.message = turn.message  # one caller's short timeout must not fail the others
         self.turn.until = max(self.turn.until, turn.until or math.inf)
         has_output = self.buffer.outgoing or self.buffer.publishes or self._activation.outbox.items
-        if self.is_for_stored and (has_output or not ok):  # something waits for it after all
+        is_awaited = has_output or not ok or turn.message.kind == "ask"
+        if self.is_for_stored and is_awaited:
             self._callers = 0
         if not self._activation.queue and len(self.outcomes) >= self._callers:
             self.sealed.set()

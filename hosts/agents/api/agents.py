@@ -551,6 +551,7 @@ class Agents(PublicApi):
 
     async def _stop(self, name: str, reason: str, left_s: float, request: str | None) -> bool:
         until = self._now() + left_s
+        await self._calls.guaranteed.release_before_stop(name, until)
         record = self._directory.lookup(check_name(name))
         if record is None:  # it may have been started elsewhere a moment ago
             await self._remote.catch_up(until)

@@ -269,9 +269,8 @@ class Calls:
         activation = activation_of(turn)
         message.sender = Sender(self._host_id, activation.name, activation.epoch)
         activation.has_sent = True
-        if turn.recipients and kind == "ask" and turn.can_write and turn.recipients.get(target):
-            activation.sharing.release(turn, turn.recipients[target], target)
-            turn.recipients[target] = []
+        if turn.recipients and kind == "ask":
+            self.guaranteed.release_tells(turn, target)
         if not activation.outbox.is_open(turn):
             activation.outbox.check_lease()
             message.held_in = turn

@@ -10,7 +10,7 @@ guaranteed tells wait in this host's memory, and are resent until the agent ackn
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -60,6 +60,8 @@ from quorate.hosts.model.durable_message import (
     key_of,
     line_of,
     list_as_dead,
+    precedes_stop,
+    target_of,
     waits,
 )
 from quorate.hosts.model.message import (
@@ -75,6 +77,7 @@ from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.activation.shared_commit import SharedCommit
     from quorate.hosts.agents.messaging.ask_retry import Ask, AskHandle
     from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
     from quorate.hosts.agents.messaging.parts import AgentParts
@@ -138,6 +141,8 @@ UNCHECKED_BYTES: Final = 64 << 10
 """How much a host adds to a stored queue before it first measures that queue."""
 RECOUNT_PER_ROW_S: Final = 2e-5
 """The pause between two scans of a stored queue, for each row in it."""
+BEFORE_STOP_S: Final = 1.0
+"""How long an agent gets for the tells of the turn that is about to stop it."""
 LINES_KNOWN_MAX: Final = 10_000
 PAGE_ROWS: Final = 16
 NAMES_SHOWN_MAX: Final = 3
@@ -230,13 +235,14 @@ class GuaranteedSender:
     ) -> DurableMessage:
         """Return a tell as the Raft group stores it. `body` can be a large value's reference."""
         is_default = "delivery" not in options
+        may_start = known.starts and self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
         return DurableMessage(
             *(self._group.time.now_ms(), sender.host, sender.name, sender.epoch, method, body),
             level=options.get("consistency"),
             carried=tracing.capture(),
             min_version=options.get(MIN_VERSION, 0),
             options={name: options[name] for name in STORED_OPTIONS if name in options} or None,
-            start=known.stored_start() if known.starts and known.stored_start else b"",
+            start=known.stored_start() if may_start and known.stored_start else b"",
             is_default=is_default,
         ).retried(options.get("retry") or (TURN_RETRY if is_default else RETRY))
 
@@ -263,18 +269,50 @@ class GuaranteedSender:
         sender = Sender(self._context.host_id, holder.name, holder.epoch)
         message = self.stored_form(sender, method, body, options, known)
         line = holder.name, target, rank_in(options)
-        tell = Outgoing(key, partial(self._on_stored, line, key, known.starts))
-        buffer = holder.state.begin(turn)
-        if is_current and len(body) > INLINE_BYTES_MAX:
+        on_stored = partial(self._on_stored, line, key, known.starts)
+        self._add(holder.state.begin(turn), key, message, on_stored)
+        turn.recipients = turn.recipients or {}
+        releasable = turn.recipients.setdefault(target, [])
+        if message.is_default and target != holder.name:
+            releasable.append((key, message, on_stored, self._add))
+
+    def _add(
+        self, buffer: TurnBuffer, key: str, message: DurableMessage, on_stored: Callable[[], None]
+    ) -> None:
+        tell, size_bytes = Outgoing(key, on_stored), len(message.body)
+        is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        if is_current and (size_bytes > INLINE_BYTES_MAX or buffer.must_upload(size_bytes)):
             tell.prepare = partial(self._upload, key, message)
             buffer.commits_alone = True
         else:
             buffer.tell(key, message.encode())
         buffer.outgoing.append(tell)
-        turn.recipients = turn.recipients or {}
-        releasable = turn.recipients.setdefault(target, [])
-        if message.is_default and target != holder.name:
-            releasable.append(tell)
+
+    def release_tells(self, turn: Turn, target: str) -> SharedCommit | None:
+        """Commit a turn's tells to an agent now. Return that commit, if there are any."""
+        if not (turn.recipients and turn.can_write and (tells := turn.recipients.get(target))):
+            return None
+        holder, turn.recipients[target] = activation_of(turn), []
+        holder.state.begin(turn).take_back({key for key, *_ in tells})
+        commit = holder.sharing.release(turn)
+        # An earlier ask to this agent may wait for the same commit, and must not see these tells.
+        recipients = commit.turn.recipients or {}
+        commit.turn.recipients = {**recipients, target: []}
+        for key, message, on_stored, add in tells:
+            awaited = message._replace(is_awaited=target in recipients)
+            add(commit.buffer, key, awaited, lambda: None)
+            holder.outbox.put(turn, lambda error, on_stored=on_stored: error or on_stored())
+        return commit
+
+    async def release_before_stop(self, target: str, until: float) -> None:
+        """Give an agent the running turn's tells, which would otherwise start it again."""
+        turn, now = current_turn.get(), self._group.clock.monotonic
+        if turn and self.joins_commit(target) and (commit := self.release_tells(turn, target)):
+            keys = [tell.key for tell in commit.buffer.outgoing if target_of(tell.key) == target]
+            await commit.ended.wait()
+            until = min(now() + BEFORE_STOP_S, (now() + until) / 2)
+            while self._is_pending(keys[-1]) and now() < until:  # noqa: ASYNC110 - no event
+                await asyncio.sleep(BEFORE_STOP_S / 50)
 
     def _next_key(self, target: str, life: int, epoch: int, body: bytes, options: Named) -> str:
         """Return the key of a tell that is about to be stored. Raises `Overloaded`."""
@@ -320,7 +358,8 @@ class GuaranteedSender:
         self.stored[line] = key, self._group.applied_index
         _, target, _ = line
         may_start = starts and not self._stopped and target not in self._starting
-        if starts and may_start and self._directory.lookup(target) is None:
+        is_missing = may_start and self._directory.lookup(target) is None
+        if starts and is_missing and not precedes_stop(self._group.machine, key):
             self._starting.add(target)
             task = Context().run(self._tasks.spawn, start_recipient(self._context, starts))
             task.add_done_callback(lambda _: self._starting.remove(target))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Coroutine, Iterable, Mapping
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -67,9 +67,6 @@ class Deliveries:
         self._context = context
         self._group = context.group
         self._this_host = this_host
-        self._binding: Callable[[str], AgentRecord | None] = lambda name: self._group.machine.agent(
-            name
-        )
         self.schedule = DueQueue()
         self._changed: dict[str, bool] = {}
         """Agents to be looked up again, in order, and whether each was just taken over."""
@@ -96,6 +93,9 @@ class Deliveries:
         Advance the turn to `RUNNING` before calling user code.
         """
         raise NotImplementedError
+
+    def _binding(self, name: str) -> AgentRecord | None:
+        return self._group.machine.agent(name)
 
     def _retry_of(self, delivery: Delivery, error: BaseException) -> Retry | None:
         """Return the policy for this error. None: the work has no attempts, and is never dead."""

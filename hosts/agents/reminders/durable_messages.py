@@ -19,11 +19,18 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import codec
-from quorate.core.errors import NotCommitted, QuorateError, Refused, Unavailable, UsageError
+from quorate.core.errors import (
+    AgentNotFound,
+    NotCommitted,
+    QuorateError,
+    Refused,
+    Unavailable,
+    UsageError,
+)
 from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import size_of
 from quorate.core.machine.timestamped_records import read_stamped
-from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.machine.write_batch import AGENT_MESSAGES, STOPPED_AGENTS
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield
 from quorate.core.tracing import CARRIED
@@ -52,6 +59,7 @@ from quorate.hosts.model.durable_message import (
     key_of,
     line_of,
     list_as_dead,
+    precedes_stop,
     read_message,
     target_of,
     waits,
@@ -82,6 +90,9 @@ HANDLED_ROWS: Final = 64
 DEAD_ROWS: Final = 1000
 """How many dead letters a cleanup reads on average."""
 CALL_S: Final = 5.0
+AWAITED_MS: Final = 1000
+"""How long a tell waits for the ask that has released it, in case that ask never arrives."""
+STOPPED: Final = "the agent was stopped before it handled the message"
 CLEANUP: Final = "the cleanup of stored messages"
 NEXT_AGENT: Final = "+"
 """Sorts directly after the `*` that ends an agent's name in a key."""
@@ -122,7 +133,7 @@ class DurableMessages(Deliveries):
         start: Callable[[str, bytes], Awaitable[object]],
     ) -> None:
         super().__init__(context, this_host)
-        self._binding = directory.lookup
+        self._directory = directory
         self._start = start
         self._lines: dict[str, _Line] = {}
         self._handling: dict[str, Turn] = {}
@@ -133,6 +144,9 @@ class DurableMessages(Deliveries):
         self._dead_credit_rows = 0
         """While it is negative, the cleanups pay for the last count of the dead letters."""
 
+    def _binding(self, name: str) -> AgentRecord | None:
+        return self._directory.lookup(name)
+
     # --- events -----------------------------------------------------------------------------------
 
     def on_applied(self, changes: Iterable[Change], message_keys: Sequence[str], /) -> None:
@@ -140,8 +154,8 @@ class DurableMessages(Deliveries):
         placed_here = self._this_host.placed_here
         if changes:
             for name, record, _ in changes:
-                if record is None and name in self.schedule:  # a message may start it again
-                    self._spawn(self._tidy_messages(f"{name}*"), "start an agent for its messages")
+                if record is None and name in self.schedule:
+                    self._spawn(self._tidy_messages(f"{name}*"), "give up the messages of an agent")
             self._follow_bindings(changes, AGENT_MESSAGES)
         for prefix, keys in groupby(message_keys, line_of):
             name, arrived = target_of(prefix), sorted(keys)
@@ -192,6 +206,8 @@ class DurableMessages(Deliveries):
             return
         self.schedule.add(name, key, AT_ONCE_MS)
         delivery = self.schedule.get(name, key)
+        if message.is_awaited and not delivery.running:
+            self.schedule.again(delivery, self.now_ms() + AWAITED_MS)
         delivery.follows = str(line.queued[-1].key) if line.queued else ""
         if message.sender or message.is_default:
             delivery.method, delivery.options = message.method, message.options or {}
@@ -364,6 +380,8 @@ class DurableMessages(Deliveries):
         if message is None:
             return  # handled by an earlier turn whose outcome was unknown
         buffer = activation.state.begin(turn)
+        if message.is_default and precedes_stop(self._group.machine, key):
+            self.give_up(delivery, AgentNotFound(STOPPED))
         if delivery.why_dead:
             buffer.add_row(DEAD, dead_key(message, key), activation.record.kind.encode())
             buffer.add_row(AGENT_MESSAGES, key, message._replace(why=delivery.why_dead).encode())
@@ -437,6 +455,7 @@ class DurableMessages(Deliveries):
                 await self._tidy_messages(line)
                 start = line[:-1] + NEXT_AGENT
                 await asyncio.sleep(0)
+            await self._tidy_stops()
             await self._tidy_dead()
         finally:
             self._tidying = False
@@ -447,21 +466,39 @@ class DurableMessages(Deliveries):
         over, failure = list[str](), ""
         for row in machine.kv_rows(prefix, AGENT_MESSAGES, step=PAGE_ROWS):
             message = read_message(row.value)
-            if message and message.start and not (message.why or failure or machine.agent(name)):
+            is_pending = message is not None and not message.why
+            is_late = is_pending and precedes_stop(machine, row.key)
+            may_start = is_pending and not (is_late or failure or machine.agent(name))
+            if message and message.start and may_start:
                 try:
                     await self._start(name, message.start)
                 except QuorateError as error:
                     failure = f", and cannot be started: {error}"[:WHY_CHARS_MAX]
             if message is None:
                 over.append(row.key)
+            elif is_late and message.is_default:
+                await self._dead_letter(row, message, STOPPED)
             elif machine.agent(name) is not None:
                 break
-            elif not message.why and not self._is_recent(message):
+            elif is_pending and not self._is_recent(message):
                 await self._dead_letter(row, message, f"agent {name!r} does not exist{failure}")
             if len(over) == HANDLED_ROWS:
                 await self._delete(over, AGENT_MESSAGES)
                 over.clear()
         await self._delete(over, AGENT_MESSAGES)
+
+    async def _tidy_stops(self) -> None:
+        """Forget each stop that no pending message precedes."""
+        machine = self._group.machine
+        for stop in machine.kv_range(ns=STOPPED_AGENTS, limit=DEAD_ROWS):
+            rows = machine.kv_rows(f"{stop.key}*", AGENT_MESSAGES, step=PAGE_ROWS)
+            if not any(row.mod_revision < stop.mod_revision and waits(row.value) for row in rows):
+                command = commands.txn(
+                    [commands.compare(stop.key, "version", "=", stop.version, ns=STOPPED_AGENTS)],
+                    [commands.delete(stop.key, STOPPED_AGENTS)],
+                )
+                with self._context.error_log.attempt(CLEANUP):
+                    await self._group.propose(command, 2 * len(stop.key), CALL_S)
 
     async def _dead_letter(self, row: KvRecord, message: DurableMessage, why: str) -> None:
         """Make a message a dead letter, unless it was handled meanwhile."""

@@ -6,7 +6,7 @@ key. A turn reads its own writes.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass
@@ -213,6 +213,11 @@ LOCAL_UPDATES_MAX: Final = 2000
 LARGE_BYTES_MIN: Final = 4096
 LARGE_BYTES_MAX: Final = 64 << 20
 """The limit for the large values of one turn."""
+OUTGOING_BYTES_MAX: Final = 20 << 20
+"""Beyond this size of a commit, its tells and jobs are uploaded, so that its writes still fit."""
+OUTGOING_UPLOADS_MAX: Final = 900
+"""A command has at most 1,024 uploads, and the turn's state may need some."""
+AT_ONCE_HINT: Final = '; delivery="at_most_once" sends a tell or a job outside the commit'
 LOCAL_BYTES_MAX: Final = 896 * 1024
 """The limit for one turn, whose local updates must fit in one batch of the replica."""
 
@@ -408,6 +413,16 @@ class TurnBuffer:
             self.strong_bytes = before
             raise
 
+    def must_upload(self, size_bytes: int, more_bytes: int = 0, more_uploads: int = 0) -> bool:
+        """Return whether a tell or a job should be a large value, to leave room in the commit.
+
+        The last two arguments count those that are about to be added before it.
+        """
+        used_bytes = self.strong_bytes + more_bytes + size_bytes
+        if size_bytes < LARGE_BYTES_MIN or used_bytes <= OUTGOING_BYTES_MAX:
+            return False
+        return more_uploads + sum(bool(one.prepare) for one in self.outgoing) < OUTGOING_UPLOADS_MAX
+
     def publish(self, key: str, encode: Callable[[int], bytes], namespace: str) -> None:
         """Like `tell`, for a topic message, whose slot changes if the turn shares its commit."""
         if len(self.publishes) >= PUBLISHES_MAX:
@@ -419,9 +434,8 @@ class TurnBuffer:
         """Add an internal row to the turn's strong commit. None deletes the row."""
         self.rows.append((namespace, key, value))
 
-    def take_back(self, outgoing: Collection[Outgoing]) -> list[Row]:
+    def take_back(self, keys: set[str]) -> list[Row]:
         """Remove tells or jobs from the commit, and return their rows."""
-        keys = {one.key for one in outgoing}
         taken = [row for row in self.rows if row[1] in keys]
         self.rows = [row for row in self.rows if row[1] not in keys]
         self.outgoing = [one for one in self.outgoing if one.key not in keys]
@@ -488,11 +502,12 @@ class TurnBuffer:
         if key not in self.strong and len(self.strong) + len(self.rows) >= self.limits.writes_max:
             raise LimitExceeded(
                 f"one turn can make at most {self.limits.writes_max} strong writes, including its "
-                "tells, jobs and publishes"
+                f"tells, jobs and publishes{AT_ONCE_HINT}"
             )
         if self.strong_bytes + size_bytes > self.limits.bytes_max:
             raise LimitExceeded(
                 f"one turn can write at most {self.limits.bytes_max} bytes with strong consistency"
+                f"{AT_ONCE_HINT}"
             )
 
     def _admit_local(self, is_new: bool, size_bytes: int) -> None:

@@ -7,13 +7,17 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.machine.write_batch import STOPPED_AGENTS
 from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
 from quorate.hosts.agents.api import agents as agents_module
 from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
+from quorate.hosts.agents.reminders import durable_messages
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
+from quorate.hosts.agents.state import commit as commit_module
+from quorate.hosts.agents.state.buffer import StrongLimits
 from quorate.hosts.queues import outbox
 from tests.async_tests import run_test
 
@@ -44,6 +48,10 @@ class Receiver(quorate.Agent):
 
     async def nap(self, seconds):
         await sleep(seconds)
+
+    async def loop(self):
+        await sleep(1)
+        self.agents.get(Receiver, self.name).tell.loop()
 
     @quorate.shared
     async def poll(self):
@@ -140,30 +148,118 @@ async def release_by_ask():
 async def releases_keep_their_order():
     async def act(_, receiver):
         asks = []
-        for number in range(4):
+        for number in range(400):
             receiver.tell.add(number)
             asks.append(receiver.ask.items())
-        return [await ask for ask in asks]
+        return [len(await ask) for ask in asks]
 
     async with started() as cluster:
-        assert await turn(cluster, act) == [[0], [0, 1], [0, 1, 2], [0, 1, 2, 3]]
+        assert await turn(cluster, act, timeout=60) == list(range(1, 401))
+        assert cluster.hosts["a"].runtime.agents.parts.activations.live["sender"].commits < 5
+
+
+async def test_many_releases_fail_together(monkeypatch):
+    async def act(_, receiver):
+        for number in range(600):
+            receiver.tell.add(number)
+            ask = receiver.ask.items()
+        await ask
+
+    async def refuse(*_):
+        raise quorate.NotCommitted("refused")
+
+    async with started() as cluster:
+        monkeypatch.setattr(Activation, "commit", refuse)
+        with pytest.raises(quorate.NotCommitted):
+            await turn(cluster, act)
+        assert await items(cluster) == []
 
 
 async def release_by_await():
     async def act(sender, _):
         queue = sender.agents.queue("jobs")
-        awaited, _, cancelled = await queue.put_many(["awaited", "kept", "cancelled"])
+        _, cancelled, awaited = await queue.put_many(["first", "cancelled", "awaited"])
         await cancelled.cancel()
-        assert await (await queue.get(awaited.id)) is None
+        await queue.put("named", delivery="exactly_once")
         assert await awaited is None
+        await queue.put("later")
 
     async with started() as cluster:
         worker = asyncio.create_task(cluster.hosts["b"].queue("jobs").work(record))
         await turn(cluster, act, fails=True)
-        assert attempts == ["awaited"]
+        assert attempts == ["first", "awaited"]
         await turn(cluster, act)
-        assert attempts == ["awaited", "awaited", "kept"]
+        assert attempts[2:] == ["first", "awaited", "named", "later"]
         worker.cancel()
+
+
+async def test_a_turn_that_looks_for_its_job_releases_it():
+    async def act(sender, _):
+        queue = sender.agents.queue("jobs")
+        await queue.put("taken")
+        async for job in queue.take(wait=False):
+            await job.done()
+            attempts.append(job.value)
+        worker = asyncio.create_task(cluster.hosts["b"].queue("jobs").work(record))
+        polled = await queue.put("polled")
+        while (await queue.get(polled.id)).status != "done":
+            await sleep(0.1)
+        worker.cancel()
+
+    async with started() as cluster:
+        await turn(cluster, act)
+        assert attempts == ["taken", "polled"]
+
+
+async def test_tells_and_jobs_that_exceed_a_commit_are_uploaded(monkeypatch):
+    async def act(sender, receiver):
+        for number in range(10):
+            receiver.tell.add(number, bytes(10_000))
+        await sender.agents.queue("jobs").put_many([bytes(10_000)] * 10)
+        with pytest.raises(quorate.LimitExceeded, match="at_most_once"):
+            await sender.agents.queue("jobs").put_many([bytes(1000)] * 100)
+
+    monkeypatch.setattr("quorate.hosts.agents.state.buffer.OUTGOING_BYTES_MAX", 40_000)
+    monkeypatch.setattr(commit_module, "STRONG_LIMITS", StrongLimits(1000, 60_000))
+    async with started() as cluster:
+        await turn(cluster, act)
+        assert await items(cluster) == list(range(10))
+        assert await jobs(cluster) == [bytes(10_000)] * 10
+
+
+async def stop_with_backlog():
+    async def act(_, receiver):
+        receiver.tell.loop()
+        for number in range(10):
+            receiver.tell.nap(1)
+            receiver.tell.add(number)
+
+    async with started(3, has_receiver=False) as cluster:
+        await turn(cluster, act, settle_s=2.5)
+        await cluster.hosts["a"].agents.stop("receiver")
+        leader = next(name for name, host in cluster.hosts.items() if host.runtime.group.leads)
+        await cluster.kill(leader)
+        await sleep(20)
+        host = next(host for name, host in cluster.hosts.items() if name != leader)
+        assert "receiver" not in [agent.name for agent in host.agents.list()]
+        assert {letter.method for letter in host.agents.dead_letters()} == {"add", "loop", "nap"}
+        assert not host.runtime.group.machine.kv_range(ns=STOPPED_AGENTS)
+
+
+async def next_life():
+    async def act(sender, receiver):
+        receiver.tell.nap(0.1)
+        receiver.tell.fail("before the stop", False)
+        receiver.tell.nap(5)
+        for number in range(200):
+            receiver.tell.add(number)
+        await sender.agents.stop("receiver")
+        receiver.tell.add("new")
+
+    async with started() as cluster:
+        await turn(cluster, act, settle_s=10)
+        assert attempts == ["before the stop"]
+        assert await items(cluster) == ["new"]
 
 
 async def record(value):
@@ -288,8 +384,10 @@ async def test_a_group_at_the_previous_version_sends_at_once():
 
 BUGS = {
     rollback: (GuaranteedSender, "joins_commit", lambda *_: False),
-    release_by_ask: (CommitSharing, "release", lambda *_: None),
-    releases_keep_their_order: (GuaranteedSender, "keep_behind", lambda *_: None),
+    release_by_ask: (GuaranteedSender, "release_tells", lambda *_: None),
+    releases_keep_their_order: (durable_messages, "AWAITED_MS", 0),
+    stop_with_backlog: (durable_messages, "precedes_stop", lambda *_: False),
+    next_life: (GuaranteedSender, "release_before_stop", lambda *_: sleep(0)),
     release_by_await: (outbox, "strong_turn", lambda: None),
     own_job_ids: (outbox, "position_of", lambda row: row.key),
     any_tell: (CommitSharing, "may_overlap", lambda *_: False),
