@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_for_hours
-from quorate.hosts.agents.messaging.streams import StreamWriter
+from quorate.hosts.agents.messaging.streams import WINDOW_PIECES, StreamWriter
 from quorate.hosts.agents.runs.rows import RunRow
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.model import failed_agents
@@ -63,6 +63,11 @@ class Account(quorate.Agent):
             await pause(1)
             yield line
         await pause(1)
+
+    async def a_window_then_write(self):
+        for line in range(1, WINDOW_PIECES + 1):
+            yield line
+        await self.state.put("balance", 1)
 
     async def lines_then_write(self):
         yield 2
@@ -218,7 +223,13 @@ async def test_an_error_after_a_stop_warns_of_lost_writes(usage_log, writes, rai
 
 @pytest.mark.parametrize(
     ("method", "last", "balance"),
-    [("lines", 1, 0), ("lines", 2, 1), ("lines", None, 1), ("lines_then_write", 2, 1)],
+    [
+        ("lines", 1, 0),
+        ("lines", 2, 1),
+        ("lines", None, 1),
+        ("lines_then_write", 2, 1),
+        ("a_window_then_write", WINDOW_PIECES, 1),
+    ],
 )
 async def test_only_a_reader_that_misses_items_discards_writes(usage_log, method, last, balance):
     async with one_on_b(Account) as (_, account):

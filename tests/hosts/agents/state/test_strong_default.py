@@ -53,6 +53,9 @@ class Tally(quorate.Agent):
         log = self.state.events("log")
         return len(await log.read(after=after)), await log.version()
 
+    async def read_from(self, start):
+        return len(await self.state.events("log").read(start))
+
 
 class Split(Tally):
     partition = "split_brain"
@@ -174,6 +177,7 @@ async def test_a_log_of_eventual_events_keeps_its_version_and_cursors():
         assert await tally.read(cursors[1]) == [2, cursors[3]]
         with pytest.raises(quorate.UsageError, match="no strong event 2"):
             await tally.read(2)
+        assert await tally.read_from(2) == 4  # a stamp
         version = await tally.add("log")
         assert sum(version.values()) == 5
         assert [(await tally.read(after))[0] for after in (cursors[1], version)] == [3, 0]
