@@ -124,25 +124,24 @@ class StrongPlane:
         self._empty.add(store)
         return False
 
-    def stamp_of(self, store: str, key: str) -> int | None:
-        """Return the stamp of this host's copy of the record, or None if there is no record.
+    def peek(self, store: str, key: str) -> StrongRecord:
+        """Return this host's copy of the record, or `ABSENT`.
 
-        Every host asks this for every weaker update, so the missing records are remembered.
+        Every weaker read and update asks this, so the missing records are remembered.
         """
         if not self.has_any(store):
-            return None
+            return ABSENT
         if self._group.machine.revision != self._checked_revision:
             self.on_applied()
         if key in self._absent.get(store, ()):
-            return None
-        record = self.peek(store, key)
-        if record is not ABSENT:
-            return record.stamp
+            return ABSENT
+        if row := self._group.machine.kv_get_or_tombstone(key, STORE_PREFIX + store):
+            return StrongRecord(*read_stamped(row.value), row.version)
         if self._absent_added >= ABSENT_KEYS_MAX:
             self._absent, self._absent_added = {}, 0
         self._absent.setdefault(store, set()).add(key)
         self._absent_added += 1
-        return None
+        return ABSENT
 
     def on_applied(self) -> None:
         """Forget which records are missing, as far as the last entry may have changed that."""
@@ -159,11 +158,6 @@ class StrongPlane:
             self._empty.clear()
             self._absent, self._absent_added = {}, 0
         self._checked_index, self._checked_revision = index, machine.revision
-
-    def peek(self, store: str, key: str) -> StrongRecord:
-        """Return this host's copy of the record, or `ABSENT`."""
-        row = self._group.machine.kv_get_or_tombstone(key, STORE_PREFIX + store)
-        return ABSENT if row is None else StrongRecord(*read_stamped(row.value), row.version)
 
     def last_version(self, store: str, key: str) -> int:
         """Return the version that the key's next write follows. It is 0 only for an unused key.

@@ -27,6 +27,11 @@ from quorate.chaos.process.errors import ChildFailed
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 STEP_WORKER = Path(__file__).with_name("step_worker.py")
+TURN_LOADS = {
+    "1": {"agents": 1, "callers": 64},
+    "1000": {"agents": 1000, "callers": 64},
+    "1 caller": {"agents": 1, "callers": 1},
+}
 STEPS: dict[str, tuple[str, dict[str, Any]]] = {
     "step": ("run", {"method": "sequential"}),
     "gathered step": ("run", {"method": "gather"}),
@@ -35,10 +40,10 @@ STEPS: dict[str, tuple[str, dict[str, Any]]] = {
     "first put": ("first_put", {"api": "async"}),
     "first put, sync": ("first_put", {"api": "sync"}),
     **{
-        f"{level} {method}, {agents}": ("turns", {"cls": cls, "method": method, "agents": agents})
+        f"{level} {method}, {load}": ("turns", {"cls": cls, "method": method, **sizes})
         for level, cls in (("default", "Sender"), ("eventual", "EventualSender"))
-        for method in ("read", "write", "send")
-        for agents in (1, 1000)
+        for method in ("read", "write", "count", "send")
+        for load, sizes in TURN_LOADS.items()
     },
 }
 """The command of the step worker and its arguments, by the name of the case."""

@@ -21,7 +21,6 @@ from quorate.chaos.process.worker import Command, serve
 
 STEPS_PER_RUN = 100
 GATHERED = 10
-TURN_CALLERS = 64
 TURNS_S = 0.5
 CLIENT = """
 import asyncio, sys, time, quorate
@@ -70,6 +69,10 @@ class Sender(quorate.Agent):
         """Write one value."""
         await self.state.put("time", time.time())
 
+    async def count(self) -> None:
+        """Update one CRDT."""
+        await self.state.pn_counter("turns").increment()
+
     async def send(self) -> None:
         """Write one value, and tell another agent."""
         await self.write()
@@ -102,7 +105,7 @@ async def _turns(cluster: quorate.Cluster, command: Command) -> dict[str, float]
             await methods[calls % len(methods)]()
 
     began_s, began_cpu_s = time.perf_counter(), time.process_time()
-    await asyncio.gather(*(call() for _ in range(TURN_CALLERS)))
+    await asyncio.gather(*(call() for _ in range(command["callers"])))
     while _undelivered:  # noqa: ASYNC110
         await asyncio.sleep(0.001)
     cpu_s, elapsed_s = time.process_time() - began_cpu_s, time.perf_counter() - began_s

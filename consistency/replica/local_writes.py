@@ -368,7 +368,7 @@ class Writer:
         self.unsynced_bytes += size_bytes
         self.written += 1
         config = self.config
-        if len(rows) == 1 or self.log.is_deferred:
+        if len(rows) == 1 or self.log.deferral:
             self.log.plan()
         if self._together:
             self._together -= 1

@@ -17,14 +17,14 @@ from dataclasses import KW_ONLY, dataclass
 from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.core.clock import NO_TIMER, Scheduler
+from quorate.core.clock import NO_TIMER, Scheduler, Timer
 from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.engine import LogEngine, Writer
 
 LOG, META = "log", "meta"
 LOG_TABLES = (LOG, META)
 PLACE_BITS = 20
-DEFER_S = 0.01
+DEFER_S = 0.05
 FRESH_BYTES_MAX = 16 << 20
 """The limit on local records that are also cached in memory."""
 STALL_S = 0.25
@@ -66,8 +66,10 @@ class RedoLog:
         self.full = False
         self.may_defer = False
         """Set while updates are made that are durable elsewhere, so that they can share a sync."""
-        self.is_deferred = False
-        """Whether such updates wait for a timer."""
+        self.deferral: Timer | None = None
+        """The timer for which such updates wait."""
+        self._is_due = False
+        """Whether the current group has anything else."""
         self.own: deque[OwnRecord] = deque()
         self.own_bytes = 0
         self._foreign: deque[int] = deque()
@@ -161,12 +163,12 @@ class RedoLog:
 
     def plan(self) -> None:
         """Schedule a commit, unless one is already scheduled or running."""
-        if self._planned or self._busy or self._stopped:
-            return
         if self.may_defer:
-            if not self.is_deferred:
-                self.scheduler.call_later(DEFER_S, self.plan)
-            self.is_deferred = True
+            if self.deferral is None:
+                self.deferral = self.scheduler.call_later(DEFER_S, self.plan)
+            return
+        self._is_due = True
+        if self._planned or self._busy or self._stopped:
             return
         self._planned = True
         if self._last_bytes >= self.config.gather_bytes_min:
@@ -178,10 +180,14 @@ class RedoLog:
         self.scheduler.call_soon(self._turn)
 
     def _turn(self) -> None:
-        self._planned = self.is_deferred = False
+        self._planned = False
         if self._busy or self._stopped:
             return
         self.before_commit()
+        if self.deferral:
+            self.deferral.cancel()
+        self.deferral = None
+        self._is_due = False
         if not self._forming and not self._meta and not self._dropped:
             return
         self._busy = True
@@ -225,7 +231,8 @@ class RedoLog:
         self._busy = False
         self.synced = self.group - 1
         self.on_synced(self.synced)
-        self.plan()
+        if self._is_due or self.deferral is None:
+            self.plan()
 
     def _is_commit_late(self) -> bool:
         return self._busy and self.now() - self._began_at > STALL_S

@@ -17,7 +17,7 @@ from quorate.consistency.store.merge_functions import Merger
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
-from quorate.consistency.strong_plane import ABSENT, StrongRecord
+from quorate.consistency.strong_plane import StrongRecord
 from quorate.core.errors import (
     NoQuorum,
     NotCommitted,
@@ -186,8 +186,7 @@ class Keyspace:
 
     def record(self, key: str) -> StrongRecord:
         """Return this host's copy of the strong record."""
-        strong = self.plane.strong
-        return strong.peek(self.name, key) if strong.has_any(self.name) else ABSENT
+        return self.plane.strong.peek(self.name, key)
 
     def view(self, key: str) -> View:
         """Return the newer of the key's two planes on this host.
@@ -213,7 +212,7 @@ class Keyspace:
 
     def floor(self, key: str) -> int:
         """Return the stamp that a local update must exceed to be newer than the strong record."""
-        return self.plane.strong.stamp_of(self.name, key) or 0
+        return self.plane.strong.peek(self.name, key).stamp
 
     def synced(self, key: str) -> bool:
         """Return whether the key's local state is on disk."""

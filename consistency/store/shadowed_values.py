@@ -12,7 +12,7 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import CrdtState, RegisterEntry, RegisterState
 from quorate.consistency.ring.placement import TOGETHER
 from quorate.consistency.store.visible_state import View, hides_crdt
-from quorate.consistency.strong_plane import StrongPlane, StrongRecord
+from quorate.consistency.strong_plane import ABSENT, StrongPlane, StrongRecord
 from quorate.core.group.group import Group
 from quorate.core.machine.write_batch import STORE_PREFIX
 
@@ -87,9 +87,9 @@ class ShadowedValues:
     def on_changed(self, store: str, key: str) -> None:
         """Check a changed key of a store that has strong records."""
         plane = self._plane
-        if plane.strong.stamp_of(store, key) is None:
+        if (record := plane.strong.peek(store, key)) is ABSENT:
             return
-        record, state = plane.strong.peek(store, key), plane.replica.read(store, key)
+        state = plane.replica.read(store, key)
         if isinstance(state, CrdtState):
             self.hides(store, key, state)
         elif isinstance(state, RegisterState) and not store.startswith(TOGETHER):
@@ -114,8 +114,7 @@ class ShadowedValues:
 
     def hides(self, store: str, key: str, state: CrdtState) -> bool:
         """Return whether the key's strong record hides its CRDT, and report the conflict if so."""
-        strong = self._plane.strong
-        if not strong.has_any(store) or not hides_crdt(strong.peek(store, key), state):
+        if not hides_crdt(self._plane.strong.peek(store, key), state):
             return False
         if not self._due:
             self._plane.group.scheduler.call_later(GATHER_S, self._report_due)
@@ -127,7 +126,7 @@ class ShadowedValues:
         if store not in self._followed:
             self._followed.add(store)
             self._plane.spawn(self._follow(store), f"strong writes of store {store}")
-        return self._plane.strong.stamp_of(store, key) is not None and self._check_crdt(store, key)
+        return self._plane.strong.peek(store, key) is not ABSENT and self._check_crdt(store, key)
 
     async def _follow(self, store: str) -> None:
         """Notice strong writes that arrive after a CRDT update which this host made."""

@@ -27,7 +27,7 @@ from quorate.hosts.user_code.failures import as_agent_error
 
 COMMIT_DELAY_MAX_S: Final = 0.005
 """A commit collects turns for half as long as the previous one took, up to this limit."""
-STORED_DELAY_S: Final = 0.02
+STORED_DELAY_S: Final = 0.05
 """How long a commit collects stored tells that arrive in quick succession. Nobody waits for it."""
 
 

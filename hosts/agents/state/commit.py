@@ -313,7 +313,9 @@ class Committer:
             return None
         buffer.has_effect = True
         log = self._plane.replica.log
-        log.may_defer = buffer.is_redo_enough
+        # A sync that starts when the redo record is half full makes room before it is needed.
+        is_half_full = len(progress.open_redo) == REDO_ENTRIES_MAX // 2
+        log.may_defer = buffer.is_redo_enough and not is_half_full
         try:
             update = progress.apply(local, self._deps(buffer))
         finally:

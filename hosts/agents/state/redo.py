@@ -55,11 +55,6 @@ async def plan_redo(
     floor = progress.keyspace.floor
     floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
     entry = as_redo(local, plane.host_id, keys.prefix)._replace(floors=floors)
-    if len(encode_redo([entry])) > VALUE_BYTES_MAX:
-        raise LimitExceeded(
-            f"agent {keys.agent!r}: a turn with strong writes can write at most "
-            f"{VALUE_BYTES_MAX} bytes of CRDT updates and weaker writes"
-        )
     while (plan := _plan(progress, entry)) is None:
         if not plane.left(until):
             raise Overloaded(
@@ -67,6 +62,7 @@ async def plan_redo(
                 "earlier turns; the turn was rolled back",
                 retry_after=FULL_RETRY_AFTER_S,
             )
+        plane.replica.log.plan()  # the earlier turns' sync may be deferred
         await plane.wait_for_ack(min(until, plane.clock.monotonic() + DISK_POLL_S))
         plane.check()
     return plan
@@ -77,6 +73,11 @@ def _plan(progress: Progress, entry: Redo) -> RedoPlan | None:
     last = len(sizes)
     entries = [*progress.kept_redo(), entry]
     data = encode_redo(entries)
+    if len(data) > VALUE_BYTES_MAX and len(encode_redo([entry])) > VALUE_BYTES_MAX:
+        raise LimitExceeded(
+            f"agent {progress.keys.agent!r}: a turn with strong writes can write at most "
+            f"{VALUE_BYTES_MAX} bytes of CRDT updates and weaker writes"
+        )
     if len(entries) == 1 or (len(entries) <= REDO_ENTRIES_MAX and len(data) <= REDO_BYTES_MAX):
         if not sizes:
             return RedoPlan([(key_of(0), data)], entries, progress.closed_redo)

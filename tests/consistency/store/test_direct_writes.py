@@ -12,9 +12,9 @@ from quorate import Host, UsageError, WrongType
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency import strong_plane
 from quorate.consistency.store.writes import Writes
-from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.group.kv import KV
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.reads import MachineReads
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from tests.consistency.store.conftest import until
 from tests.scenarios import FAST
@@ -118,7 +118,7 @@ async def test_a_missing_strong_record_is_looked_up_once(monkeypatch, missed, ke
             a.runtime.stores.request_handler.plane.strong,
         )
         await store.put("other", 1, consistency="strong")
-        with counted(StrongPlane, "peek") as looks:
+        with counted(MachineReads, "kv_get_or_tombstone") as looks:
             for key in "jjjkkk":
                 await store.put(key, 1)
                 await store.put("other", 1, consistency="strong")
@@ -126,4 +126,4 @@ async def test_a_missing_strong_record_is_looked_up_once(monkeypatch, missed, ke
         with patch.object(a.runtime.stores, "on_applied") if missed else nullcontext():
             receipt = await store.put("k", 2, consistency="strong")
             await a.kv.put("later", 1)
-        assert strong.stamp_of("s", "k") == receipt.version.stamp
+        assert strong.peek("s", "k").stamp == receipt.version.stamp
