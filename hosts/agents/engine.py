@@ -157,17 +157,18 @@ class AgentEngine:
     def on_applied(self) -> None:
         """Dispatch the changes of the log entry that this host has just applied."""
         effects = self._group.machine.effects
+        is_watched = not _WATCHED_NAMESPACES.isdisjoint(effects.events[2::EVENT_FIELDS])
         if (
-            not _WATCHED_NAMESPACES.isdisjoint(effects.events[2::EVENT_FIELDS])
+            is_watched
             or effects.lease_changes
             or effects.agent_changes
             or effects.agent_downs
             or effects.agent_messages
             or effects.agent_runs
         ):
-            self._dispatch(effects)
+            self._dispatch(effects, is_watched)
 
-    def _dispatch(self, effects: WriteBatch) -> None:
+    def _dispatch(self, effects: WriteBatch, is_watched: bool) -> None:
         parts, leases = self.parts, effects.lease_changes
         if leases:
             gone = [lease for lease, ttl_ms, _ in leases if ttl_ms == 0]
@@ -176,7 +177,7 @@ class AgentEngine:
             if self._check_timer is NO_TIMER and not self._stopped:  # host rows may have been added
                 self._check_timer = self._group.scheduler.call_later(CHECK_S, self._on_check)
         # At once, or this host would go on placing agents on a host that is leaving.
-        if any(
+        if is_watched and any(
             key.startswith(hosts.PREFIX) for key in changed_keys(effects.events, hosts.NAMESPACE)
         ):
             self._check_hosts()
@@ -202,8 +203,9 @@ class AgentEngine:
         if parts.placement.failover.backlogs:  # these agents are no longer dormant
             names = [key.partition("*")[0] for key in (*message_keys, *effects.agent_runs)]
             parts.placement.failover.want([*names, *(down.watcher for down in downs)])
-        parts.run_index.on_applied()
-        parts.admissions.on_applied()
+        if is_watched:
+            parts.run_index.on_applied()
+            parts.admissions.on_applied()
         if changes or effects.agent_runs:
             parts.orphaned_runs.on_applied(changes, effects.agent_runs)
             parts.private_runs.on_applied(changes)

@@ -120,6 +120,7 @@ BODY_INDEX: Final = MessageEnvelope._fields.index("body")
 CHAIN_INDEX: Final = MessageEnvelope._fields.index("chain")
 LEFT_MS_INDEX: Final = MessageEnvelope._fields.index("left_ms")
 
+_NO_ARGUMENTS: Final = b"\x81\x80"
 _ONE_ARGUMENT: Final = b"\x81\x81"
 """CBOR: a list in a list, each of one item."""
 _SHORT_BYTES: Final = 260
@@ -173,6 +174,8 @@ def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> byt
     """Encode the arguments of a call. Raises `UsageError` if one cannot be encoded."""
     if type(args) is MarkedArgs and args.call.plain[1:] == ([kwargs] if kwargs else []):
         return args.call.data  # the call is only passed on
+    if not (args or kwargs):
+        return _NO_ARGUMENTS
     try:
         if not kwargs and len(args) == 1 and is_simple(args[0]):
             body = _ONE_ARGUMENT + codec.dumps(args[0])
@@ -190,6 +193,8 @@ def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> byt
 
 def decode_call(body: bytes) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """Decode (args, kwargs). Raises `UsageError` if they are malformed."""
+    if body == _NO_ARGUMENTS:
+        return (), {}
     if body[:2] == _ONE_ARGUMENT and len(body) <= _SHORT_BYTES and body[2:3] < b"\x80":  # a scalar
         return (codec.decode_value(body[2:]),), {}
     call = codec.decode_marked(body)

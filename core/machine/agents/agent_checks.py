@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 from quorate.core.errors import LimitExceeded, UsageError
@@ -18,6 +19,7 @@ NEW_STATUSES: Final = ("placed", "failed")
 _KEY_BYTES_MAX = limits.KEY_BYTES_MAX
 _VALUE_BYTES_MAX = limits.VALUE_BYTES_MAX
 _STAMPS_MAX = limits.STAMPS_MAX
+_namespace = lru_cache(64)(namespace)
 
 
 def one_of(what: str, value: Any, allowed: tuple[str, ...]) -> None:
@@ -118,11 +120,8 @@ def _commit(command: Sequence[Any]) -> None:
 def check_writes(writes: Any) -> None:
     """Raise `UsageError`, `TypeError` or `ValueError` unless these are the writes of a commit."""
     rows("writes", writes, limits.AGENT_WRITES_MAX)
-    known: set[str] = set()
     for ns, key, value, stamp in writes:
-        if ns not in known:
-            namespace(ns)
-            known.add(ns)
+        _namespace(ns)
         if type(key) is not str or not key.isascii() or not 0 < len(key) <= _KEY_BYTES_MAX:
             name(key, "key")
         if value is not None and (type(value) is not bytes or len(value) > _VALUE_BYTES_MAX):

@@ -16,7 +16,7 @@ from quorate.hosts.agents.activation.priority_mailbox import rank_of
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.message import Message
 
-REVIEW_PER_MESSAGE_S: Final = 5e-5
+REVIEW_PER_MESSAGE_S: Final = 2e-4
 """A long mailbox is reviewed less often, so that reviews take a small share of the processor."""
 NO_SAMPLES: Final = (0.0,) * 16
 USUAL_SAMPLES: Final = 13

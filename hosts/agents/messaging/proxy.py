@@ -74,6 +74,15 @@ class Pending:
         return f"<Pending {self._message.target!r}.{self._message.method}>"
 
 
+def _declared(to: To, cls: KnownClass | None) -> Method | None:
+    """Return the method, if the proxy or this host knows the agent's class."""
+    return (cls and cls.methods.get(to.method)) or to.calls.method_of(to.agent, to.method)
+
+
+def _is_durable(to: To, cls: KnownClass | None) -> bool:
+    return (known := _declared(to, cls)) is not None and known.durable is not None
+
+
 class _Names:
     """Creates an attribute for each agent method on first use."""
 
@@ -94,15 +103,8 @@ class _Names:
         cls = self._cls
         return self._options if cls is None else cls.options(method, self._options)
 
-    def _declared(self, method: str) -> Method | None:
-        """Return the method, if the proxy or this host knows the agent's class."""
-        known = None if self._cls is None else self._cls.methods.get(method)
-        return known or self._calls.method_of(self._name, method)
-
-    def _is_durable(self, method: str) -> bool:
-        return (known := self._declared(method)) is not None and known.durable is not None
-
     def _method(self, method: str) -> Any:
+        """Return the function for a method. It must not refer to `self`: that would be a cycle."""
         raise NotImplementedError
 
     def __getattr__(self, method: str) -> Any:
@@ -117,15 +119,14 @@ class Tells(_Names):
     """`proxy.tell.method(...)` sends a one-way message and returns None immediately."""
 
     def _method(self, method: str) -> Any:
-        tell, name, options = self._calls.tell, self._name, self._asked(method)
-        is_in_run, tell_once = self._calls.interceptor.is_in_run, self._calls.interceptor.tell_once
+        calls, name, options, cls = self._calls, self._name, self._asked(method), self._cls
 
         def send(*args: Any, **kwargs: Any) -> None:
-            if current_attempt.get() or is_in_run():
-                to = To(self._calls, name, method, options)
-                if tell_once(to, args, kwargs, durable=self._is_durable(method)):
+            if current_attempt.get() or calls.interceptor.is_in_run():
+                to = To(calls, name, method, options)
+                if calls.interceptor.tell_once(to, args, kwargs, durable=_is_durable(to, cls)):
                     return
-            tell(name, method, args, kwargs, options)
+            calls.tell(name, method, args, kwargs, options)
 
         return send
 
@@ -134,19 +135,19 @@ class Asks(_Names):
     """`proxy.ask.method(...)` sends a call immediately and returns a `Pending`."""
 
     def _method(self, method: str) -> Any:
-        ask, name, options = self._calls.ask, self._name, self._asked(method)
-        interceptor = self._calls.interceptor
+        calls, name, options, cls = self._calls, self._name, self._asked(method), self._cls
+        interceptor = calls.interceptor
 
         def send(*args: Any, **kwargs: Any) -> Pending:
             if interceptor.is_in_run():
-                to = To(self._calls, name, method, options)
-                handle = interceptor.ask_once(to, args, kwargs, durable=self._is_durable(method))
+                to = To(calls, name, method, options)
+                handle = interceptor.ask_once(to, args, kwargs, durable=_is_durable(to, cls))
                 if handle:
                     return Pending(handle)
             # Nobody may await this call, so `AskRetries` must resend it.
             is_background = call_context.get() or current_attempt.get()
             sent = {**RESEND_REFUSALS, **(options or {})} if is_background else options
-            return Pending(ask(name, method, args, kwargs, sent))
+            return Pending(calls.ask(name, method, args, kwargs, sent))
 
         return send
 
@@ -165,10 +166,11 @@ class AgentProxy(_Names):
         to = To(calls, name, method, options)
         ask = calls.ask
         interceptor = calls.interceptor
+        cls, is_detached = self._cls, self._detached
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
             if interceptor.is_in_run() and (known is None or known.durable is not None):
-                return interceptor.ChildCall(to, args, kwargs, known, detached=self._detached)
+                return interceptor.ChildCall(to, args, kwargs, known, detached=is_detached)
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
@@ -188,11 +190,11 @@ class AgentProxy(_Names):
                 raise
 
         async def another(*args: Any, **kwargs: Any) -> AgentProxy:
-            cls = None if self._cls is None else self._cls._replace(starts=None)
-            return AgentProxy(calls, await either(*args, **kwargs), None, cls)
+            unstarted = cls and cls._replace(starts=None)
+            return AgentProxy(calls, await either(*args, **kwargs), None, unstarted)
 
         vars(either)[PROXY_METHOD] = True
-        known = self._declared(method)
+        known = _declared(to, self._cls)
         is_typed = self._cls is not None and method in self._cls.methods
         if is_typed and known and known.signature:  # for `quorate.step(name, method)`
             vars(call)[ANSWER] = vars(either)[ANSWER] = known.signature.answer

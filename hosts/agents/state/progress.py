@@ -340,7 +340,7 @@ class Progress:
     def committed(self, index: int) -> None:
         """Record the agent's latest strong commit."""
         self.strong_views = {}
-        self.seen = self.seen._replace(strong=max(index, self.seen.strong))
+        self.seen = Past(self.seen.vector, max(index, self.seen.strong), self.seen.stamp)
 
     def saw(self, past: Past) -> None:
         """Add `past` to the updates that the agent has seen."""
