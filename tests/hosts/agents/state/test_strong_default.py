@@ -1,12 +1,14 @@
 """Agent state is strong unless the program says otherwise, and allows as much as eventual state."""
 
 import asyncio
+import weakref
 from contextlib import asynccontextmanager, suppress
 
 import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.consistency.replica import redo_log
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.buffer import Draft
 from quorate.hosts.agents.state.progress import Progress
@@ -213,3 +215,21 @@ async def test_a_recovery_that_ignores_a_gap_is_found(monkeypatch):
     monkeypatch.setattr(Recovery, "_refuse_gap", lambda *_: None)
     with pytest.raises(AssertionError):
         await test_a_host_that_lacks_strong_updates_waits_for_a_majority(monkeypatch)
+
+
+async def test_strong_updates_share_syncs_and_never_wait_for_the_timer(monkeypatch):
+    monkeypatch.setattr(redo_log, "DEFER_S", 20)
+    async with on_a_follower() as (_, home, tally, _):
+        log, now = home.runtime.stores.replica.log, asyncio.get_running_loop().time
+        first_group, began = log.group, now()
+        for _ in range(60):
+            await tally.add("counter")
+        assert 0 < log.group - first_group <= 20 and now() - began < 10
+
+
+async def test_a_proxy_is_freed_without_the_garbage_collector():
+    async with on_a_follower() as (_, _, tally, _):
+        proxy = tally.options()
+        functions = [weakref.ref(way.count) for way in (proxy, proxy.tell, proxy.ask)]
+        del proxy
+        assert [function() for function in functions] == [None] * 3
