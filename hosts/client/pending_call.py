@@ -177,7 +177,8 @@ class PendingCall:
     def break_off(self, why: str, certain: type[NotCommitted] = NotCommitted) -> None:
         """Fail a request that will get no answer. `certain` is the error if it had no effect."""
         self.lost, text = True, f"{self.what}: {why}"
-        unknown = self.sent and self.changes
+        unknown = bool(self.sent and self.changes)
+        text += ". It may have taken effect, so repeat it only under one request_id" * unknown
         self.fail(OutcomeUnknown(text, request_id=self.request_id) if unknown else certain(text))
 
     def refuse(self, refusal: QuorateError) -> None:

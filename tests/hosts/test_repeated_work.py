@@ -43,6 +43,10 @@ class Wallet(quorate.Agent):
     async def hang(self):
         await pause(20)
 
+    async def add_slowly(self, key):
+        await pause(1)
+        return await self.add(key)
+
     async def own_id(self):
         return quorate.request_id.get()
 
@@ -433,3 +437,31 @@ async def test_an_ask_that_writes_only_kv_or_a_store_is_not_repeated():
         HERE["host"], shop = host, host.agents.get(Shop, "shop")
         await handle_twice(host, lambda _: asyncio.gather(shop.count(False), shop.count(True)))
         assert await host.kv.get("count") == await host.store("s").events("log").version() == 1
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+@pytest.mark.parametrize("where", ["step", "step, with proxy.ask", "body"])
+async def test_an_ask_of_a_run_outlasts_the_host_of_its_agent(where, is_silent):
+    async with cluster_of(3) as (cluster, host):
+        wallet = await host.agents.start(Wallet, "wallet", hints={"host": "c"})
+
+        async def pay():
+            return await (wallet.ask if "proxy" in where else wallet).add_slowly("paid")
+
+        HERE["body"] = lambda _: pay() if where == "body" else quorate.step("pay", pay)
+        run = await host.runs.start(
+            (await host.agents.start(Flow, "flow", hints={"host": "a"})).go()
+        )
+        await pause(0.5)
+        if is_silent:
+            cluster.world.network.block_all(cluster.world.network.of("c"), 100)
+        else:
+            await cluster.kill("c")
+        assert await run == await wallet.read("paid") == 1
+        cluster.world.network.heal()
+
+
+def test_that_test_finds_an_ask_that_is_not_repeated(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.messaging.ask_retry.FAILOVERS_MAX", 0)
+    with pytest.raises(quorate.OutcomeUnknown):
+        run_test(test_an_ask_of_a_run_outlasts_the_host_of_its_agent, where="step", is_silent=False)

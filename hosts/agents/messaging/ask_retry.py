@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from quorate.core.background_calls import BackgroundWork, call_context, resend, until_answered
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
+from quorate.core.overload_errors import RAISED_IN
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.tasks import start_task
 from quorate.core.value_checks import are_simple
@@ -28,7 +29,13 @@ from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import PATIENT, WAIT_S
-from quorate.hosts.model.repeated_attempts import IMPLICIT, RETRY_ID, RepeatedWork, repeated_work
+from quorate.hosts.model.repeated_attempts import (
+    IMPLICIT,
+    OWNER,
+    RETRY_ID,
+    RepeatedWork,
+    repeated_work,
+)
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
@@ -39,6 +46,9 @@ KEPT_AFTER_S: Final = 60.0
 
 ALWAYS: Final = Retry(1_000_000, delay=0.05, delay_max=1)
 """The policy of an ask with `delivery=` but no `retry=`: retry until the deadline."""
+HOST_LOST: Final = "_quorate_host_lost"
+"""An attribute of the error of an ask whose agent's host was lost before it answered."""
+FAILOVERS_MAX: Final = 3
 
 
 def is_repeated(options: dict[str, Any]) -> bool:
@@ -59,6 +69,27 @@ def with_timeout(options: Named | None, timeout: float | None, work: BackgroundW
         PATIENT: True,
         WAIT_S: work.until - asyncio.get_running_loop().time(),
     }
+
+
+async def through_failovers(
+    attempt: Callable[[float | None], Awaitable[Any]], timeout: float | None
+) -> Any:
+    """Make the ask of a step, a handler or a body, and repeat it if its agent's host is lost.
+
+    Its request ID makes that safe. Otherwise the run would fail with the effect unknown.
+    """
+    now = asyncio.get_running_loop().time
+    began, left_s, failovers = now(), timeout, 0
+    with OutcomeTracker(converts=True) as outcome:
+        while True:
+            try:
+                return await attempt(left_s)
+            except OutcomeUnknown as error:
+                left_s, failovers = timeout and began + timeout - now(), failovers + 1
+                is_own = HOST_LOST in vars(error) and RAISED_IN not in vars(error)
+                if not is_own or failovers > FAILOVERS_MAX or (left_s is not None and left_s <= 0):
+                    raise
+                outcome.record(error)
 
 
 class AskHandle(Protocol):
@@ -246,7 +277,7 @@ class AskRetries:
 
         def attempts(timeout: float | None) -> Awaitable[Any]:
             if retry is None:
-                return attempt(timeout)
+                return through_failovers(attempt, timeout) if OWNER in sent else attempt(timeout)
             timeout_s, chance = timeout or self._timeout_s, self._rng.random
             return retry.request(attempt, request_id=call.id, timeout_s=timeout_s, chance=chance)
 

@@ -30,7 +30,12 @@ from quorate.core.tracing import along, in_use
 from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.activation.outbox import FENCED
-from quorate.hosts.agents.messaging.ask_retry import AskHandle, AskRetries, is_repeated
+from quorate.hosts.agents.messaging.ask_retry import (
+    HOST_LOST,
+    AskHandle,
+    AskRetries,
+    is_repeated,
+)
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.cancellation import CallCanceller, end_asks
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
@@ -473,14 +478,16 @@ class Calls:
     def on_peer_down(self, peer: str) -> None:
         """Fail the asks that were sent to a disconnected host, because their outcome is unknown."""
         for message in [m for m in self._pending.values() if m.peer == peer]:
-            self.forget(message)
-            message.fail(
-                OutcomeUnknown(
-                    f"agent {message.target!r}, {message.method}: the connection to host {peer!r} "
-                    "broke before it answered"
-                )
-            )
+            why = f"the connection to host {peer!r} broke before it answered"
+            self._fail_unanswered(message, why, is_host_lost=True)
         self.router.on_peer_down(peer)
+
+    def _fail_unanswered(self, message: OutgoingMessage, why: str, *, is_host_lost: bool) -> None:
+        self.forget(message)
+        error = OutcomeUnknown(f"agent {message.target!r}, {message.method}: {why}")
+        if is_host_lost:
+            vars(error)[HOST_LOST] = True
+        message.fail(error)
 
     def on_late(self, message: OutgoingMessage) -> None:
         """Fail a message whose deadline has passed, or stop its turn first."""
@@ -493,13 +500,13 @@ class Calls:
             self.stop_turn(message, "its deadline passed")
             return
         self._counts["late"] += 1
-        what = f"agent {message.target!r}, {message.method}"
         if message.id in self._pending:
-            self.forget(message)
-            message.fail(
-                OutcomeUnknown(f"{what}: host {message.peer!r} did not answer by the deadline")
-            )
+            why = f"host {message.peer!r} did not answer by the deadline"
+            record = self._directory.peek(message.target)
+            is_host_lost = record is not None and record.host != message.peer
+            self._fail_unanswered(message, why, is_host_lost=is_host_lost)
             return
+        what = f"agent {message.target!r}, {message.method}"
         refusal = self.router.full_link_error(message.target, message)
         message.fail(refusal or self.canceller.late_error(message, what))
 

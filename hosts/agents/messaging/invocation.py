@@ -11,7 +11,7 @@ from quorate.core.background_calls import BackgroundWork, call_context, resend
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.fence import current_fence, unfenced
 from quorate.core.retry import OutcomeTracker
-from quorate.hosts.agents.messaging.ask_retry import is_repeated, with_timeout
+from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
 from quorate.hosts.model.generators import STREAM
@@ -108,7 +108,11 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         if work.storing:
             await work.wait_stored()
         sent = work.begin_ask(name, method, args, self._kwargs, options or {})
-        return await work.follow_ask(sent, self._resend(args, sent), self)
+
+        def attempt(timeout: float | None) -> Awaitable[Any]:
+            return self._resend(args, sent if timeout is None else {**sent, "timeout": timeout})
+
+        return await work.follow_ask(sent, through_failovers(attempt, sent.get("timeout")), self)
 
     def _resend(self, args: Args, options: Named | None) -> Awaitable[Any]:
         work = call_context.get()

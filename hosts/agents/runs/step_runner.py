@@ -15,7 +15,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core import tracing
 from quorate.core.background_calls import begin_background, end_background
-from quorate.core.errors import Cancelled, Fenced, QuorateError, StorageFull, Timeout, Unavailable
+from quorate.core.errors import (
+    Cancelled,
+    Fenced,
+    OutcomeUnknown,
+    QuorateError,
+    StorageFull,
+    Timeout,
+    Unavailable,
+)
 from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.retry_policy import after_failure, retry_after_s
@@ -275,7 +283,8 @@ class StepRunner:
             except BaseException as error:
                 self._check_here()
                 if job.attempt_ms and _is_timeout(error):
-                    job.doubt = "timed out"
+                    is_unknown = isinstance(error, OutcomeUnknown)
+                    job.doubt = "got no answer to a call" if is_unknown else "timed out"
                 if not job.wanted and not job.has_returned:
                     if job.call.undo and job.attempt_ms and job.doubt and not job.abandoned:
                         await self.keep_interruption(job, "its step was cancelled")

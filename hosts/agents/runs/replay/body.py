@@ -233,7 +233,7 @@ class Body:
             return Outcome(mismatch=f"the method raises {why}, before it reaches {labels(ahead)}")
         if not self.sequencer.cancelled and (bug := next(filter(self._is_bug, leaves), None)):
             why = f"{type(bug).__name__}: {text_of(bug)[:300]} at {raising_line(bug)}"
-            return Outcome(mismatch=f"the method raises {why}, which is not in fails_on=", bug=bug)
+            return Outcome(mismatch=f"the method raises {why}", bug=bug)
         causes = self.sequencer.failures.with_undelivered(set(self._causes(error, set())))
         return Outcome(error=error, causes=tuple(causes))
 
