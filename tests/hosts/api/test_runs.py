@@ -42,7 +42,7 @@ async def test_the_commands_pause_and_resume_a_schedule(
     shell: Shell, host: Host, /, capsys: Capture
 ) -> None:
     gate = await host.agents.start(Gate, "gate")
-    await host.runs.schedule("daily", gate.wait(), every=86_400)
+    await host.runs.schedule("daily", gate.wait(), every=86_400, overlap=False)
     for command, is_paused in (("pause-schedule", True), ("resume-schedule", False)):
         assert await shell.run("run", command, "daily") == 0
         assert await shell.run("run", "schedules", "--json") == 0
@@ -103,7 +103,7 @@ async def test_commands_claim_no_effect_that_did_not_happen(
         return shell.out
 
     gate = await host.agents.start(Gate, "gate")
-    run = await host.runs.start(gate.wait(), request_id="r")
+    run = await host.runs.start(gate.wait(), request_id="r", key="k")
     assert await output("run cancel r") == "r is being cancelled\n"
     with pytest.raises(quorate.Cancelled):
         await run
