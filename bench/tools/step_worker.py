@@ -94,7 +94,11 @@ class EventualSender(Sender):
 
 async def _turns(cluster: quorate.Cluster, command: Command) -> dict[str, float]:
     """Return the seconds per turn on three hosts, until its tell is handled."""
-    cls, agents = globals()[command["cls"]], (await cluster.leader()).agents
+    cls, leader = globals()[command["cls"]], await cluster.leader()
+    agents, follower = leader.agents, min(set(cluster.hosts) - {leader.id})
+    # A remote call costs twice as much as a local one, so both versions need the same places.
+    for name, host in (("0", leader.id), ("0/receiver", follower)):
+        await agents.start(cls, name, hints={"host": host}, on_conflict="use_existing")
     proxies = [agents.get(cls, f"{number}") for number in range(command["agents"])]
     methods, calls = [getattr(proxy, command["method"]) for proxy in proxies], 0
 
@@ -117,6 +121,7 @@ async def _serve_turns(folder: str) -> None:
         for host in cluster.hosts.values():
             host.agents.register(Sender)
             host.agents.register(EventualSender)
+            await host.agents.ready(60)
         await serve({"turns": partial(_turns, cluster)})
 
 
