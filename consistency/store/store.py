@@ -48,6 +48,7 @@ from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
 from quorate.core.fence import fenced_by, write_in_flight
+from quorate.core.group.fingerprints import current_attempt
 from quorate.core.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
@@ -439,6 +440,10 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             if found is typed.MISSING:
                 return default
             return typed.read(found, type, self._core.what(key))
+        if (attempt := current_attempt.get()) is not None:
+            read = partial(self.get, key, default=default, **options)
+            if recorded := attempt.intercept_read(self, key, read, default):
+                return await recorded
         if (
             (options == LOCALLY or (not options and self._level != "strong"))
             and self._parts.agreed

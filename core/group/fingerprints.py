@@ -9,7 +9,7 @@ compares fingerprints.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Generator, Sequence
+from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from hashlib import blake2b
@@ -58,6 +58,12 @@ class Attempt:
                 unique = [loop.time(), count]
             self.caller = digest(*self._work) + digest(unique)
         return self.caller
+
+    def intercept_read(
+        self, handle: object, key: str, read: Callable[[], Awaitable[Any]], missing: object
+    ) -> Awaitable[Any] | None:
+        """Take over a `read` of `kv` or a store, which returns `missing` for a missing key."""
+        return None
 
 
 current_attempt: Final = ContextVar[Attempt | None]("quorate_attempt", default=None)

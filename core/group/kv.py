@@ -17,7 +17,7 @@ from quorate.core.errors import UsageError, WrongType
 from quorate.core.fence import write_in_flight
 from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
-from quorate.core.group.fingerprints import intent_of
+from quorate.core.group.fingerprints import current_attempt, intent_of
 from quorate.core.group.id_sequences import Numbers
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv_results import (
@@ -43,6 +43,7 @@ from quorate.core.machine.commands import Command, Ttl
 from quorate.core.machine.large_values import MARK, REFERENCE_BYTES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import check_key_count
+from quorate.core.machine.records import KvRecord
 from quorate.core.pagination import Page, Pages, check_limit
 from quorate.core.retry import OutcomeTracker, Retry, retry_of
 from quorate.core.tuples import maker
@@ -626,9 +627,7 @@ class KV:
             Unavailable: The cluster did not answer in time.
         """
         typed.check_type(type)
-        row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
-        if row is not None and row.value[:1] == MARK:
-            row = await self._group.large.current_row(row, self._ns, timeout)
+        row = await self._row(check_text(key), level, timeout)
         if row is None:
             return own_copy(default)
         value = codec.read_value(row.value, "key", key)
@@ -652,10 +651,18 @@ class KV:
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-        row = await self._group.read(level, timeout, Machine.kv_get, check_text(key), self._ns)
+        row = await self._row(check_text(key), level, timeout)
+        return None if row is None else record_of(row)
+
+    async def _row(self, key: str, level: Level, timeout: float | None) -> KvRecord | None:
+        if (attempt := current_attempt.get()) is not None:
+            read = partial(self._row, key, level, timeout)
+            if recorded := attempt.intercept_read(self, key, read, None):
+                return await recorded
+        row = await self._group.read(level, timeout, Machine.kv_get, key, self._ns)
         if row is not None and row.value[:1] == MARK:
             row = await self._group.large.current_row(row, self._ns, timeout)
-        return None if row is None else record_of(row)
+        return row
 
     async def get_many(
         self,

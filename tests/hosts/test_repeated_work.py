@@ -11,7 +11,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.hosts.agents import call_owners
-from quorate.hosts.agents.runs import call_scopes, executor
+from quorate.hosts.agents.runs import executor, plain_calls
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.state import deduplication
 from quorate.hosts.model.repeated_attempts import RepeatedWork
@@ -355,7 +355,7 @@ async def test_a_run_without_records_makes_its_calls_at_most_once_more(monkeypat
 
 async def test_no_size_and_no_number_of_asks_fails_a_run(monkeypatch):
     monkeypatch.setattr(executor, "STEPS_MAX", 3)
-    monkeypatch.setattr(call_scopes, "IMPLICIT_CALLS_MAX", 20)
+    monkeypatch.setattr(plain_calls, "CALLS_MAX", 20)
     monkeypatch.setattr(deduplication, "REQUESTS_BYTES_MAX", 1)
     async with cluster_of(2) as (_, host):
 
@@ -465,3 +465,102 @@ def test_that_test_finds_an_ask_that_is_not_repeated(monkeypatch):
     monkeypatch.setattr("quorate.hosts.agents.messaging.ask_retry.FAILOVERS_MAX", 0)
     with pytest.raises(quorate.OutcomeUnknown):
         run_test(test_an_ask_of_a_run_outlasts_the_host_of_its_agent, where="step", is_silent=False)
+
+
+async def replay(host, body):
+    """Let a run replay at its `receive("go on")`, and finish."""
+    run = await start(host, body)
+    await pause(2)
+    await host.agents.move("flow", "b")
+    await run.send("go on")
+    await asyncio.wait_for(run, 30)
+    await pause(1)
+
+
+@pytest.mark.parametrize("read", ["kv", "store", "unrecorded"])
+async def test_a_body_that_branches_on_its_own_write_loses_no_call(read):
+    async with cluster_of(2) as (cluster, host):
+
+        async def body(agent):
+            here, wallet = cluster.hosts[agent.host_id], agent.agents.get(Wallet, "wallet")
+            keys = here.store("s") if read == "store" else here.kv
+            if not (TURNS["begun"] if read == "unrecorded" else await keys.get("begun", default=0)):
+                await wallet.add("equal")
+                await wallet.add("first")
+                wallet.tell.add("tell")
+                TURNS["begun"] = await keys.put("begun", 1) and 1
+            await wallet.add("always")
+            await quorate.sleep(0.1)
+            await quorate.receive("go on")
+            await wallet.add("equal")
+            await wallet.add("second")
+            wallet.tell.add("tell")
+
+        await replay(host, body)
+        expected = {"equal": 2, "first": 1, "tell": 2, "always": 1, "second": 1}
+        wallet = host.agents.get(Wallet, "wallet")
+        assert {key: await wallet.read(key) for key in expected} == expected
+
+
+async def test_a_body_with_a_checkpoint_and_volatile_arguments_makes_each_call_once():
+    async with cluster_of(2) as (cluster, host):
+
+        async def body(agent):
+            kv, wallet = cluster.hosts[agent.host_id].kv, agent.agents.get(Wallet, "wallet")
+            TURNS["executions"] += 1
+            for done in range(await kv.get("done", default=0), 4):
+                if done == 2:
+                    await quorate.receive("go on")
+                await wallet.add(f"row {done}", TURNS["executions"])
+                await kv.put("done", done + 1)
+
+        await replay(host, body)
+        wallet = host.agents.get(Wallet, "wallet")
+        assert [await wallet.read(f"row {done}") for done in range(4)] == [1] * 4
+        assert TURNS["executions"] == 2
+
+
+async def test_a_mended_body_reads_afresh_and_gets_no_record_of_its_clean_up():
+    async with cluster_of() as (_, host):
+        wallet = host.agents.get(Wallet, "wallet")
+
+        async def body(_):
+            TURNS["executions"] += 1
+            try:
+                await wallet.add("charge", TURNS["executions"])
+                await wallet.add({1: "ship"}[await wallet.read("address")])
+            except Exception:
+                await wallet.add("refund")
+                raise
+            finally:
+                await wallet.add("release")
+
+        run = await start(host, body)
+        await pause(2)
+        assert run.status == "suspended"
+        await wallet.add("address")
+        await run.retry()
+        await pause(2)
+        assert run.status == "done"
+        assert [await wallet.read(key) for key in ("charge", "ship", "refund", "release")] == [
+            1
+        ] * 4
+
+
+async def test_a_retried_body_reads_afresh_after_its_last_step():
+    async with cluster_of() as (_, host):
+        wallet = host.agents.get(Wallet, "wallet")
+
+        async def body(_):
+            before = await wallet.read("funds")
+            await quorate.step("check", pause, 0)
+            funds = await wallet.read("funds")
+            await wallet.add("audit")
+            return before, 1 // funds
+
+        run = await start(host, body)
+        with pytest.raises(ZeroDivisionError):
+            await run
+        await wallet.add("funds")
+        await run.retry()
+        assert await run == [0, 1] and await wallet.read("audit") == 1

@@ -4,17 +4,28 @@ Each has a request ID that its position determines, and is an internal step or a
 cannot take a call that an earlier execution has passed without a record, as before an upgrade or a
 deploy, nor one beyond its limits. Such a call is sent again in each replay, like that of a retried
 step, and takes effect once under its ID.
+
+A read of `kv` or a store is recorded only before the body writes its key. Otherwise a replay would
+see that write too early, and take another path.
 """
 
 from __future__ import annotations
 
+import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from itertools import starmap
+from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.group.fingerprints import first_write_wins
 from quorate.core.group.namespaces import INTERNAL_STORE, RESERVED_PREFIXES
+from quorate.core.tasks import shield
 from quorate.core.typed.details import unmarked
 from quorate.hosts.agents.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
+from quorate.hosts.agents.runs.child_links import Link
+from quorate.hosts.agents.runs.rows import READ, WRITES_AT_ONCE, StepRow
 from quorate.hosts.model.argument_checksum import checksum
 from quorate.hosts.model.repeated_attempts import (
     Effect,
@@ -26,9 +37,13 @@ from quorate.hosts.model.repeated_attempts import (
     tracked,
 )
 from quorate.hosts.model.write_results import pack, unpack
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
+
+READS_BYTES_MAX: Final = 8 << 20
+READ_ROW_BYTES: Final = 200
 
 
 class BodyCalls(RepeatedWork):
@@ -39,6 +54,9 @@ class BodyCalls(RepeatedWork):
     ) -> None:
         super().__init__(owner, "")
         self.scope, self._group, self._retry_id = scope, group, retry_id
+        self._reads: dict[tuple[str, str], dict[str, StepRow]] = defaultdict(dict)
+        """The reads that are not recorded yet, by the namespace or store and the key."""
+        self._reads_bytes = 0
 
     def is_current(self) -> bool:
         return current_scope() is self.scope
@@ -49,30 +67,28 @@ class BodyCalls(RepeatedWork):
     def retry_id(self) -> str:
         return self._retry_id
 
-    def name(self, recipient: str, content: str) -> tuple[str, str, bool]:
-        """Return the name of the next call, its `Link.content`, and whether it is recorded."""
-        content = content_of(recipient, [content])
-        name, is_recorded = self.scope.name_implicit(ascii(recipient)[1:-1][:200], content)
-        return name, content, is_recorded
+    def name(self, recipient: str, content: str) -> tuple[str, Link | None]:
+        """See `PlainCalls.name`."""
+        return self.scope.plain.name(_label(recipient), content_of(recipient, [content]))
 
     def tell(self, recipient: str, content: str, store: Effect) -> None:
-        name, content, is_recorded = self.name(recipient, content)
+        name, link = self.name(recipient, content)
         children = self.scope.children
         if children is None or children.link(name) or not self.scope.begin_send(name):
             return
         self._store(self.scope.request_id(name), store)
-        self.scope.link_soon(name, content if is_recorded else "", self.storing[-1])
+        self.scope.link_soon(name, link, self.storing[-1])
 
     async def once(
         self, transport: GroupTransport, recipient: str, content: str, effect: Effect
     ) -> Any:
-        name, content, is_recorded = self.name(recipient, content)
+        name, link = self.name(recipient, content)
         id_ = self.scope.request_id(name)
-        if not is_recorded:
+        if link is None:
             return await self._with_receipt(transport, id_, effect)
 
         async def call(_: StepScope) -> object:
-            self.scope.link_soon(name, content)
+            self.scope.link_soon(name, link)
             return pack(await tracked(transport, id_, effect))
 
         is_new = not self.scope.has_result(name)
@@ -86,17 +102,67 @@ class BodyCalls(RepeatedWork):
     ) -> Awaitable[Any] | None:
         """Record a write or a publish, but not quorate's own. A lease ends with its execution."""
         verb = call.__name__
-        if options.get("lease") or self._group is None:
-            return None
         handle, values = handle_of(call, args)
-        where = getattr(handle, "_ns", None) or getattr(handle, "name", "kv")
-        is_kv = hasattr(handle, "_ns")
-        if where.startswith(RESERVED_PREFIXES) if is_kv else INTERNAL_STORE.fullmatch(where):
+        if options.get("lease") or self._group is None or not (where := _where(handle)):
             return None
         try:
             content = arguments_digest(values, {}, verb)
         except UsageError:  # a function, or the parts of a transaction
             content = str(checksum(values))
         key = values[0] if values and verb != "append" and type(values[0]) is str else ""
-        recipient = f"{verb} {where} {key}".rstrip()
-        return self.once(self._group, recipient, content, self._effect(call, args, options))
+        write = self._effect(call, args, options)
+
+        async def effect(id_: str) -> Any:
+            await self._keep_reads(where, "" if verb == "delete_prefix" else key)
+            return await write(id_)
+
+        return self.once(self._group, f"{verb} {where} {key}".rstrip(), content, effect)
+
+    def intercept_read(
+        self, handle: object, key: str, read: Callable[[], Awaitable[Any]], missing: object
+    ) -> Awaitable[Any] | None:
+        if not self.is_current() or not (where := _where(handle)):
+            return None
+        name = READ + self.scope.plain.position(_label(f"{where} {key}"))
+        return self._read(name, (where, key), read, missing)
+
+    async def _read(
+        self, name: str, what: tuple[str, str], read: Callable[[], Awaitable[Any]], missing: object
+    ) -> Any:
+        if (row := self.scope.rows.get(name)) is not None:
+            return unpack(codec.decode_value(row.value)) if row.value else missing
+        with first_write_wins():  # outside this attempt, the read is an ordinary one
+            result = await read()
+        if self._reads_bytes < READS_BYTES_MAX:
+            data = b"" if result is missing else codec.encode_value(pack(result))
+            if len(data) <= VALUE_BYTES_MAX:
+                self._reads[what][name] = StepRow(0, 0, 0, "", data)
+                self._reads_bytes += len(data) + READ_ROW_BYTES
+        return result
+
+    async def _keep_reads(self, where: str, key: str) -> None:
+        """Record the reads of a key that is about to be written; with "", those of any key."""
+        written = [(where, key)] if key else [what for what in self._reads if what[0] == where]
+        reads = [read for what in written for read in self._reads.pop(what, {}).items()]
+        if not reads or (children := self.scope.children) is None:
+            return
+
+        async def keep() -> bool:
+            for start in range(0, len(reads), WRITES_AT_ONCE):
+                page = reads[start : start + WRITES_AT_ONCE]
+                await asyncio.gather(*starmap(children.journal.keep_step, page))
+            return True
+
+        await shield(children.enqueue(READ, keep))
+
+
+def _label(recipient: str) -> str:
+    return ascii(recipient)[1:-1][:200]
+
+
+def _where(handle: Any) -> str:
+    """Return the name of a namespace, store, log or topic, or "" if it is quorate's own."""
+    where = getattr(handle, "_ns", None) or getattr(handle, "name", "kv")
+    is_kv = hasattr(handle, "_ns")
+    is_own = where.startswith(RESERVED_PREFIXES) if is_kv else INTERNAL_STORE.fullmatch(where)
+    return "" if is_own else where

@@ -23,6 +23,7 @@ from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
 from quorate.hosts.agents.runs.concurrency_keys import holder_awaits
 from quorate.hosts.agents.runs.old_runs import made_call_without_row
+from quorate.hosts.agents.runs.plain_calls import PlainCalls
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
@@ -54,6 +55,7 @@ class RunningStep(WaitingStep, Protocol):
     scope: StepScope | None
     wanted: bool
     may_finish: bool
+    is_read: bool
 
     def interrupt(self) -> None: ...
 
@@ -79,9 +81,6 @@ current_step: ContextVar[tuple[Children, RunningStep, StepOutput, Turn | None] |
 
 
 _HINT: Final = "Use quorate.patched() to add, remove or reorder calls"
-IMPLICIT_CALLS_MAX: Final = 10_000
-IMPLICIT_BYTES_MAX: Final = 64 << 20
-"""The limits on the plain calls that a journal records, and on their results."""
 
 
 def content_of(recipient: str, options: list[object], *values: bytes) -> str:
@@ -154,6 +153,10 @@ class StepScope:
         step_owner.set(None)
         if self._job.guard is not None:  # from here on, it cannot be what crashes the host
             self._job.guard.finish()
+
+    def note_read(self) -> None:
+        """See `StepRow.is_read`."""
+        self._job.is_read = True
 
     def records(self, label: str) -> bool:
         """Return whether the next call with this label is recorded. Ask once for each call."""
@@ -265,7 +268,7 @@ class BodyScope:
     """The calls of one execution of a body. Its methods are documented in `StepScope`."""
 
     def __init__(self, body: Body, run: RunRow, rows: Mapping[str, StepRow]) -> None:
-        self._body, self._run, self._rows = body, run, rows
+        self._body, self._run, self.rows = body, run, rows
         self.check_call = body.check_call
         self.children: Children | None = None
         """Makes the calls, unless this execution writes nothing."""
@@ -282,7 +285,9 @@ class BodyScope:
         """The same for children."""
         self.moved_to: dict[str, str] = {}
         """`Link.moved_to` since the last `retry()`, by the name of the link."""
-        self._implicit_calls = self._implicit_bytes = 0
+        self.plain = PlainCalls(
+            body.history, body.sequencer.scheduler, rows, run.retries, body.warn_of_arguments
+        )
         self._taken: set[str] = set()
         """The positions at which this execution has made calls."""
         self._by_path: dict[int, tuple[str, Link]] = {}
@@ -293,7 +298,7 @@ class BodyScope:
             if name.startswith(_result_label("")):
                 self._by_content[name.rpartition("#")[0], row.asked].append(name)
         for name in sorted(name.removeprefix(LINK) for name in rows if name.startswith(LINK)):
-            if (link := self._link(name)) is not None and link.step == name:
+            if (link := self._link(name)) is not None and link.step == name and not link.place:
                 self._index(name, link)
                 unmatched = self._unmatched.setdefault(link.content, set())
                 is_inherited = link.child and link.generation < run.generation
@@ -314,7 +319,7 @@ class BodyScope:
         if link.path is not None and (is_current or link.path[0] not in self._by_path):
             self._by_path[link.path[0]] = link.moved_to or name.rstrip("+"), link
         elif is_current and not (link.child and link.generation < self._run.generation):
-            row = self._rows.get(name)  # an earlier release has written the link
+            row = self.rows.get(name)  # an earlier release has written the link
             self._by_content[link.content, row and row.asked].append(name)
 
     @property
@@ -344,7 +349,7 @@ class BodyScope:
         if name in self._taken:  # `wait_for` on another Python shifts the calls of a task
             name = f"{label}#{path:015x}"
         is_named_alike = (link := self._link(name)) is not None and link.content == content
-        row = self._rows.get(name)
+        row = self.rows.get(name)
         if is_named_alike and row is not None and row.asked <= self._body.history.position:
             return name
         position, link = self._by_path.get(path, ("", None))
@@ -376,36 +381,23 @@ class BodyScope:
         return strand and strand.lineage.path(label)
 
     def _link(self, name: str) -> Link | None:
-        return link_of(self._rows.get(LINK + name))
+        return link_of(self.rows.get(LINK + name))
 
     def records(self, label: str) -> bool:
         name = self._position(label)
-        if LINK + name in self._rows or self._body.is_recorded(name):
+        if LINK + name in self.rows or self._body.is_recorded(name):
             return True
         if made_call_without_row(self._run, self._body.history):
             self._take(label, name)  # later calls keep their names
             return False
         return True
 
-    def name_implicit(self, label: str, content: str) -> tuple[str, bool]:
-        """Return the name of a plain call, and whether it is recorded: see `body_calls.py`."""
-        name = self._position(label, content)
-        is_known = LINK + name in self._rows or self._body.is_recorded(name)
-        is_full = self._implicit_calls >= IMPLICIT_CALLS_MAX
-        is_full |= self._implicit_bytes >= IMPLICIT_BYTES_MAX
-        is_passed = self._body.history.is_catching_up and not self._sent_before_retry.get(content)
-        if not is_known and (is_full or is_passed):
-            self._take(label, name)
-            return name, False
-        self._implicit_calls += 1
-        return self.name(label, content), True
-
     def has_result(self, name: str) -> bool:
         """Return whether an earlier execution has recorded the result of a call."""
         return self._body.is_recorded(name)
 
-    def link_soon(self, name: str, content: str, after: Awaitable[None] | None = None) -> None:
-        """Store the link of a plain call, if it has a `content`, before the run ends."""
+    def link_soon(self, name: str, link: Link | None, after: Awaitable[None] | None = None) -> None:
+        """Store the link of a plain call, if it has one, before the run ends."""
         children = self.children
         assert children is not None
 
@@ -414,8 +406,8 @@ class BodyScope:
                 await (after or asyncio.sleep(0))
             except QuorateError as error:
                 children.report_unsent(repr(name), error)
-            if content and children.link(name) is None:
-                await children.keep_link(name, Link(name, content, self._run.retries))
+            if link and children.link(name) is None:
+                await children.keep_link(name, link)
             return True
 
         children.enqueue(name, keep)
@@ -479,7 +471,7 @@ class BodyScope:
         The run is not suspended yet: a recorded timeout may still cancel the call, and another task
         may still make the recorded one.
         """
-        if LINK + name in self._rows:
+        if LINK + name in self.rows:
             return
         sequencer = self._body.sequencer
         replaced = [
@@ -539,8 +531,8 @@ class BodyScope:
 
         step = StepCall(call, is_internal=True, is_implicit=is_implicit)
         result = await self._body.step(name, step)
-        if is_implicit and (row := self._rows.get(name)):
-            self._implicit_bytes += size_of(row.value)
+        if is_implicit and (row := self.rows.get(name)):
+            self.plain.result_bytes += size_of(row.value)
         return result
 
     async def start(self, name: str, child: Child) -> str:

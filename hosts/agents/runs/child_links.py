@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
 from quorate.core.machine import commands
@@ -67,6 +67,8 @@ class Link(NamedTuple):
     """When the parent cancelled the child, or 0."""
     started: str = ""
     """The ID of the unrelated run that an ask has started."""
+    place: list[Any] | None = None
+    """Only for a body's plain call: see `plain_calls.Place`."""
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""

@@ -32,6 +32,7 @@ from quorate.hosts.agents.runs.continue_as_new import start_next_generation
 from quorate.hosts.agents.runs.description import Position
 from quorate.hosts.agents.runs.executor import JournalChanged, LiveExecutor
 from quorate.hosts.agents.runs.output import EventChannel
+from quorate.hosts.agents.runs.plain_calls import last_reads
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import labels
 from quorate.hosts.agents.runs.replay.interface import Outcome
@@ -155,6 +156,10 @@ class RunExecution:
             reason = f"{outcome.mismatch[:REASON_CHARS_MAX]}; it waits for a host that can run it"
             await self._suspend(reason, None, awaits_move=True)
         elif outcome.mismatch and not (outcome.error is not None and self._is_new(run)):
+            if outcome.bug is not None:  # the cause may be in the data, so it reads afresh
+                await asyncio.gather(
+                    *map(journal.erase_step, last_reads(journal.steps, after_effects=True))
+                )
             await self._suspend(outcome.mismatch[:REASON_CHARS_MAX], outcome.bug)
         elif outcome.arguments is None and await self._takes_late_message(body):
             self.has_continued = True

@@ -38,6 +38,7 @@ from quorate.hosts.agents.runs.call_scopes import (
     current_step,
 )
 from quorate.hosts.agents.runs.call_scopes import note_delay as note_delay
+from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.runs.children import Child, Tell
 from quorate.hosts.agents.runs.recorded_ask import RecordedAsk
 from quorate.hosts.agents.runs.result_metadata import read_result
@@ -152,15 +153,15 @@ def body_ask(
         return to.options, None
     body, known = _checked_body(to, args, kwargs)
     arguments = given.get("request_id") or arguments_digest(args, kwargs, to.method)
-    name, content, is_recorded = work.name(f"ask {to.method} of {to.agent}", arguments)
+    name, link = work.name(f"ask {to.method} of {to.agent}", arguments)
     options: Named = {**RESEND_REFUSALS, **given, OWNER: work.owner}
     if "request_id" not in given:
         options["request_id"] = work.scope.request_id(name)
-        options[IMPLICIT] = RELEASED if is_recorded else 1
-    if not is_recorded:
+        options[IMPLICIT] = RELEASED if link else 1
+    if link is None:
         return options, None
     options[KNOWN] = known._replace(signature=PASS_THROUGH)
-    return None, RecordedAsk(work.scope, name, content, to._replace(options=options), body, known)
+    return None, RecordedAsk(work.scope, link, to._replace(options=options), body, known)
 
 
 def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> AskHandle | None:
@@ -182,7 +183,8 @@ def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> AskHandle |
     content = content_of(f"{to.method!r} of agent {to.agent!r}", [], body)
     name = scope.name("ask", content)
     options = _exactly_once_options(to, known, request_id=scope.request_id(name))
-    return RecordedAsk(scope, name, content, to._replace(options=options), body, known).start()
+    link = Link(name, content, 0)
+    return RecordedAsk(scope, link, to._replace(options=options), body, known).start()
 
 
 def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:

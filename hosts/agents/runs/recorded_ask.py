@@ -14,6 +14,7 @@ from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppab
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.model.message import HAS_EFFECT
 from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, repeated_work
 from quorate.hosts.model.signatures import read_answer
 
@@ -34,8 +35,7 @@ class RecordedAsk:
 
     Args:
         scope: The calls of the body.
-        name: The name of the ask in the journal.
-        content: See `Link.content`.
+        link: Has the name of the ask in the journal, and its content.
         to: The recipient, and options with a request ID.
         body: The encoded arguments.
         known: What the proxy knows of the method.
@@ -44,10 +44,10 @@ class RecordedAsk:
     flags = 0
 
     def __init__(
-        self, scope: BodyScope, name: str, content: str, to: To, body: bytes, known: ProxyTypeInfo
+        self, scope: BodyScope, link: Link, to: To, body: bytes, known: ProxyTypeInfo
     ) -> None:
         self._calls, self.target, self.method, self._options = to
-        self._name, self._content, self._body, self._known = name, content, body, known
+        self._name, self._link, self._body, self._known = link.step, link, body, known
         self.is_stoppable = is_stoppable(self._options or {}, known)
         self._sent: AskHandle | None = None
         self._scope, self._work = scope, repeated_work()
@@ -55,7 +55,7 @@ class RecordedAsk:
         self._is_only_copy = False
         self.future: asyncio.Future[Any] | None = None
         # The body may end without waiting, before the step has started.
-        if scope.children and not scope.children.link(name) and scope.begin_send(name):
+        if scope.children and not scope.children.link(link.step) and scope.begin_send(link.step):
             self._is_only_copy = True
             self._send(scope.children)
 
@@ -71,14 +71,14 @@ class RecordedAsk:
         assert sent.future is not None
         if self._is_implicit:
             sent.future.add_done_callback(retrieve_error, context=Context())
-            self._scope.link_soon(self._name, self._content)
+            self._scope.link_soon(self._name, self._link)
             return sent
         journal, failures = children.journal, children.activation.host.context.group.failures
 
         async def settle() -> bool:
             assert sent.future is not None
             await asyncio.wait([sent.future])
-            link = Link(self._name, self._content, journal.run.retries)
+            link = self._link._replace(retries=journal.run.retries)
             if isinstance(error := sent.future.exception(), RunStarted):
                 link = link._replace(started=error.run)
             elif error and self.future and self.future.cancelled() and not self.is_stoppable:
@@ -125,6 +125,8 @@ class RecordedAsk:
             result = await shield(sent.future)
         except RunStarted as started:
             return {"run": started.run}
+        if IMPLICIT in (self._options or ()) and not sent.flags & HAS_EFFECT:
+            step.note_read()
         if type(result) is MarkedValue:
             return codec.decode_marked(_RESULT_PREFIX + result.data)
         return {"result": result}

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands
+from quorate.hosts.agents.runs.plain_calls import last_reads
 from quorate.hosts.agents.runs.rows import (
     AGAIN,
     ENDING,
@@ -92,6 +93,7 @@ def retry_writes(
     groups += [[delete(name)] for name in rows if name.startswith((FAILED, ENDING))]
     # The undo of a child has no step.
     groups += [[delete(n)] for n in rows if n.startswith(UNDO) and n.removeprefix(UNDO) not in rows]
+    kept = dict(rows)
     for name in sorted(filter(kind_of, rows), key=lambda name: name == step):
         row, undo, writes = rows[name], rows.get(UNDO + name), list[commands.Command]()
         is_undone = undo is not None and undo.error is None
@@ -109,10 +111,12 @@ def retry_writes(
         is_redone = is_undone or row.number >= first or row.number in causes
         if is_redone or (is_stale and not row.ended) or kind_of(name) == "cancel":
             writes.append(delete(name))
+            del kept[name]
             if row.mail:  # it was an answer to the first attempt
                 writes.append(commands.delete(row.mail, MAIL))
         groups += [writes] if writes else []
-    return groups
+    # The deletion of `step` comes last, or the call could not be repeated.
+    return [groups[0], *([delete(name)] for name in last_reads(kept)), *groups[1:]]
 
 
 def steps_of(machine: Machine, id_: str) -> dict[str, StepRow]:

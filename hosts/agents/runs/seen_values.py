@@ -37,7 +37,7 @@ class StepReads(NamedTuple):
         is_plain = view.type == REGISTER or not view.exists
         if is_plain and keys.agent == self.activation.name and not keys.is_hidden(key):
             turn = current_turn.get()
-            buffer = turn and turn.buffer
+            buffer = self.activation.state.begin(turn) if turn and turn.buffer else None
             # A step that reads its own write learns nothing about the value that it replaces.
             if not (buffer and (key in buffer.strong or key in buffer.puts)):
                 self.digests[_digest(key.encode())] = _digest(view.value)

@@ -101,6 +101,8 @@ class RunningStep:
     """What its function has returned."""
     seen: dict[int, int] | None = None
     """See `StepRow.seen`."""
+    is_read = False
+    """See `StepRow.is_read`."""
     doubt = ""
     """What happened to an attempt whose effect is unknown, such as "timed out"."""
 
@@ -145,8 +147,9 @@ class RunningStep:
     def make_row(self, value: bytes, error: list[Any] | None) -> StepRow:
         """Build the numbered row of its result."""
         row = self._make_row(value, error).timed(self.began_ms, self.attempt_number, self.failed)
-        if self.note or self.seen:
-            row = row._replace(note=self.note, seen=self.seen if value else None)
+        if self.note or self.seen or self.is_read:
+            seen = self.seen if value else None
+            row = row._replace(note=self.note, seen=seen, is_read=self.is_read)
         return row._replace(last_ms=self.attempt_ms) if self.failed else row
 
     def interrupt(self, *, keep_result: bool = True) -> None:

@@ -39,6 +39,7 @@ from quorate.hosts.agents.runs.result_metadata import note_of, read_result, with
 from quorate.hosts.agents.runs.rows import (
     ENDING,
     LOCK_WARNING,
+    OWN,
     WARNING,
     RunRow,
     StepRow,
@@ -218,7 +219,9 @@ class Body:
             return Outcome(arguments=continues[0])
         history = self.history
         ahead = {
-            n: row for n, row in history.not_reached().items() if not history.precedes_retry(row)
+            name: row
+            for name, row in history.not_reached().items()
+            if not history.precedes_retry(row) and row.before != OWN
         }
         if self.sequencer.scheduler.io_count and not isinstance(error, Unavailable | OSError):
             # Code that polls with real I/O may give up earlier than it did before.

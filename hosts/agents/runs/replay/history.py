@@ -42,7 +42,7 @@ class History:
     """
 
     def __init__(self, rows: Mapping[str, StepRow], version: int, code: int) -> None:
-        self._version, self._code = version, code
+        self._version, self.code = version, code
         self.retried = rows[AGAIN].number if AGAIN in rows else 0
         """Rows up to this number are from before the last `retry()`."""
         ordered = sorted((row.number, name) for name, row in rows.items() if kind_of(name))
@@ -55,6 +55,8 @@ class History:
             self._last = -1
         self.position = self.last_asked = 0
         """The highest number that was handed over; and what that was at the body's last request."""
+        self.after_step = 0
+        """What `position` was after the last result that is not of a plain call."""
         self.raced = any(row.raced for row in self.rows.values())
         """Whether real I/O ran beside other work of the body, in any execution."""
         self.unasked = dict(self.rows)
@@ -107,7 +109,7 @@ class History:
 
     def is_strict(self, row: StepRow) -> bool:
         """Whether this very code wrote the row, so that it must take the same path again."""
-        same = row.code == self._code and row.version >= self._version
+        same = row.code == self.code and row.version >= self._version
         return same and row.number > self.retried
 
     @property
@@ -176,25 +178,25 @@ class History:
             return name
         is_overdue = request.seconds == 0 and name in self.unasked
         is_timeout = request.kind == "timer" and not request.is_sleep
-        if row.code == self._code and (is_timeout or is_overdue):
+        if row.code == self.code and (is_timeout or is_overdue):
             return name  # its duration is computed from the clock
         alike = self._alike.get((request.kind, request.of, row.before, request.seconds), deque())
         while alike and alike[0] not in self.unasked:
             alike.popleft()
         if alike:
             return alike[0]
-        return name if row.code == self._code else ""  # or `adopt` decides, after the others
+        return name if row.code == self.code else ""  # or `adopt` decides, after the others
 
     def had_time_left(self, place: int, path: list[int], before: str) -> bool | None:
         """Return whether this timeout was set before its deadline, or None if that is not known."""
         row = self.unasked.get(self._row_at(place, path))
-        if row is not None and row.code == self._code:
+        if row is not None and row.code == self.code:
             return row.seconds != 0
         if not self._ahead and self.position > self._last:
             return None  # no earlier execution got here
         for name in self._alike.get(("timer", "", before, 0.0), ()):
             row = self.unasked.get(name)
-            if row is not None and row.code != self._code and row.asked <= self.position:
+            if row is not None and row.code != self.code and row.asked <= self.position:
                 return None  # other code may have given this timeout another place
         return True  # a deadline that had passed would have left a row before any work or result
 
@@ -257,7 +259,7 @@ class History:
             is_other = self.precedes_retry(row) and row.seconds != request.seconds
             return reached and same_point and not (self.is_strict(row) or is_other)
         if request.kind == "timer":
-            return same_point and row.code != self._code
+            return same_point and row.code != self.code
         # Otherwise its message would be lost.
         return same_point or bool(row.mail and not self.retried < row.number <= self.position)
 
@@ -365,7 +367,7 @@ class History:
 
     def precedes_retry(self, row: StepRow) -> bool:
         """Whether the same code wrote the row before `retry()`, which may change the path."""
-        return row.number <= self.retried and row.code == self._code
+        return row.number <= self.retried and row.code == self.code
 
 
 def labels(names: Iterable[str]) -> str:

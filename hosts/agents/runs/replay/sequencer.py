@@ -347,6 +347,8 @@ class Sequencer:
         else:
             self._stalled_at, scheduler.io_s = None, 0.0
             history.position = max(history.position, row.number)
+            if row.before != OWN:
+                history.after_step = history.position
         if not request.done():
             self.cancelled |= request.kind == "cancel"
             if row is not None and request.kind == "timer" and not request.is_sleep:
