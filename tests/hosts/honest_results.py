@@ -282,7 +282,7 @@ async def retried_handlers(side, host):
     finally:
         worker.cancel()
         await asyncio.wait([worker])
-    assert refusals == [set(), set(), *[set(WRITES)] * 3]
+    assert refusals == [set(), set(), *[set(WRITES)] * 3], refusals
 
 
 CHECKS = [

@@ -163,6 +163,8 @@ async def test_a_value_that_arrives_hidden_is_reported_and_siblings_are_refused(
 
 
 class Tally(quorate.Agent):
+    consistency = "eventual"
+
     async def set(self, key):
         await self.state.put(key, 10)
 

@@ -34,6 +34,7 @@ def test_reserved_namespaces_are_refused_and_similar_names_are_not():
         guard_and_barrier_rows.LIMITS,
         guard_and_barrier_rows.BREAKERS,
         guard_and_barrier_rows.BARRIERS,
+        namespaces.RECEIPTS,
     )
 
 
