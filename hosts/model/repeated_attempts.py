@@ -25,6 +25,7 @@ from quorate.core.group.fingerprints import (
     Attempt,
     attempting,
     current_attempt,
+    reuse_error,
 )
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.machine import commands
@@ -117,6 +118,7 @@ class RepeatedWork(Attempt):
         """The tells that may not be stored yet."""
         self._turn = current_turn.get()
         self._counts: dict[str, int] = {}
+        self._contents: dict[tuple[str, str], str] = {}
 
     def __enter__(self) -> Self:
         self._outer = current_attempt.get()
@@ -231,6 +233,28 @@ class RepeatedWork(Attempt):
             self._unclaim(id_)
             raise
 
+    async def once_under(
+        self,
+        request_id: str | None,
+        transport: GroupTransport,
+        recipient: str,
+        content: str,
+        effect: Effect,
+    ) -> Any:
+        """Like `once`, but the program's own ID identifies the call, if it has one.
+
+        Raises:
+            UsageError: This attempt has used the ID for other content. The group would not notice
+                that, if the first call was answered from its receipt.
+        """
+        if not request_id:
+            return await self.once(transport, recipient, content, effect)
+        if self._contents.get((recipient, request_id), content) != content:
+            raise reuse_error(recipient, request_id)
+        result = await self.once(transport, recipient, request_id, effect)
+        self._contents[recipient, request_id] = content
+        return result
+
     async def _with_receipt(self, transport: GroupTransport, id_: str, effect: Effect) -> Any:
         """The call's request ID covers the time between its effect and the receipt."""
         with suppress(UsageError):  # another cluster, of the previous release
@@ -259,9 +283,12 @@ class RepeatedWork(Attempt):
         topic, values = handle_of(call, args)
         transport = getattr(topic, "_transport", None) or topic._group
         named = {name: options[name] for name in ("subject", "value") if name in options}
-        content = options.get("request_id") or arguments_digest(values, named, "publish")
-        return self.once(
-            transport, f"publish {topic.name}", content, self._effect(call, args, options)
+        content, effect = (
+            arguments_digest(values, named, "publish"),
+            self._effect(call, args, options),
+        )
+        return self.once_under(
+            options.get("request_id"), transport, f"publish {topic.name}", content, effect
         )
 
     def _effect(self, call: Callable[..., Any], args: tuple[Any, ...], options: Options) -> Effect:

@@ -104,8 +104,10 @@ async def put_once(
             stored.extend([made] if "" in values else made)
             return asked_id or derived_id
 
-        content = asked_id or content_of("", [options.key], *map(codec.canonical, values.values()))
-        id_ = await work.once(ref.transport, f"put into {ref.name}", content, effect)
+        content = content_of("", [options.key], *map(codec.canonical, values.values()))
+        id_ = await work.once_under(
+            asked_id, ref.transport, f"put into {ref.name}", content, effect
+        )
         retry_id = "" if stored else work.retry_id()
     else:
         return []
