@@ -115,7 +115,7 @@ class AgentComponents:
             calls=self.calls,
             dead_letters=lambda name: [
                 *self.dead_letters.all(),
-                *self.durable_messages.dead_letters(name),
+                *self.durable_messages.dead_letters.read(name),
             ],
             anonymous=self.anonymous,
             ownership=self.ownership,
@@ -285,7 +285,7 @@ class AgentComponents:
     async def read_dead_letters(self, name: str | None) -> list[DeadLetter]:
         """As `Agents.dead_letters`, but in slices, between which the host keeps serving."""
         letters: list[DeadLetter | None] = [*self.dead_letters.all()]
-        stored = self.durable_messages.dead_letters(name)
+        stored = self.durable_messages.dead_letters.read(name)
         while batch := list(islice(stored, SLICE_ITEMS_MAX)):
             letters += batch
             await asyncio.sleep(0)
@@ -293,7 +293,7 @@ class AgentComponents:
 
     async def dead_letter_candidates(self, id_: str) -> list[DeadLetter]:
         """Return dead letters that include the one with this ID, if it exists."""
-        known = self.dead_letters.with_id(id_) or self.durable_messages.with_id(id_)
+        known = self.dead_letters.with_id(id_) or self.durable_messages.dead_letters.with_id(id_)
         return known or await self.read_dead_letters(None)
 
     def _reports(self) -> list[Any]:

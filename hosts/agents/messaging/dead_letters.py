@@ -1,6 +1,6 @@
 """Dead letters: messages, reminders and notices that were not handled.
 
-This module has the list that a host keeps in memory. `reminders/durable_messages.py` has the
+This module has the list that a host keeps in memory. `reminders/stored_dead_letters.py` has the
 group's list.
 """
 

@@ -1,10 +1,9 @@
 """Tells with at-least-once or exactly-once delivery.
 
 A tell from a strong turn, and an `exactly_once` tell from any turn that may write, is a row in that
-turn's commit. The Raft group
-keeps it until the receiving turn commits (see `reminders/durable_messages.py`). All other
-guaranteed tells wait in this host's memory, and are resent until the agent acknowledges them (see
-`tell_queues.py`). They are lost if this host dies.
+turn's commit. The Raft group keeps it until the receiving turn commits (see
+`reminders/durable_messages.py`). All other guaranteed tells wait in this host's memory, and are
+resent until the agent acknowledges them (see `tell_queues.py`). They are lost if this host dies.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ place. Every message is therefore handled or dead-lettered, and a dead letter ca
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -18,36 +18,33 @@ from functools import partial
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import codec
 from quorate.core.errors import (
     AgentNotFound,
     NotCommitted,
     QuorateError,
-    Refused,
     Unavailable,
     UsageError,
 )
-from quorate.core.machine import commands, results
-from quorate.core.machine.large_values import size_of
-from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.machine import commands
 from quorate.core.machine.write_batch import AGENT_MESSAGES, STOPPED_AGENTS
 from quorate.core.retry import Retry
 from quorate.core.tasks import shield
 from quorate.core.tracing import CARRIED
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, activation_of
 from quorate.hosts.agents.activation.turn_runner import call_method, check_request
-from quorate.hosts.agents.messaging.dead_letters import (
-    DeadLetter,
-    RetryableLetter,
-    letter_id,
-    owner_of,
-)
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Fired, fire
 from quorate.hosts.agents.reminders.retries import stored_retry
-from quorate.hosts.model import durable_message
+from quorate.hosts.agents.reminders.stored_dead_letters import (
+    CALL_S,
+    CLEANUP,
+    DEAD_ROWS,
+    PAGE_ROWS,
+    StoredDeadLetters,
+    delete_rows,
+)
 from quorate.hosts.model.durable import fitting_id
 from quorate.hosts.model.durable_message import (
     DEAD,
@@ -58,7 +55,6 @@ from quorate.hosts.model.durable_message import (
     hook_of,
     key_of,
     line_of,
-    list_as_dead,
     precedes_stop,
     read_message,
     target_of,
@@ -71,7 +67,7 @@ from quorate.hosts.model.turn import COMMITTED, HELD, RUNNING, Turn, current_tur
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
-    from quorate.core.machine.records import AgentRecord, KvRecord
+    from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change, Directory
     from quorate.hosts.model.classes import Method
@@ -79,7 +75,6 @@ if TYPE_CHECKING:
     from quorate.hosts.model.hooks import AgentHooks
 
 AT_ONCE_MS: Final = 0
-PAGE_ROWS: Final = 16
 LINES_KNOWN_MAX: Final = 10_000
 WINDOW_TELLS_MAX: Final = 256
 """How many tells of a line are scheduled, and of all lines are in a mailbox, at once."""
@@ -87,13 +82,9 @@ SLOW_S: Final = 0.01
 """A slower tell gains little from sharing a commit, and its line would keep other callers out."""
 HANDLED_ROWS: Final = 64
 """The number of handled messages whose rows are deleted together."""
-DEAD_ROWS: Final = 1000
-"""How many dead letters a cleanup reads on average."""
-CALL_S: Final = 5.0
 AWAITED_MS: Final = 1000
 """How long a tell waits for the ask that has released it, in case that ask never arrives."""
 STOPPED: Final = "the agent was stopped before it handled the message"
-CLEANUP: Final = "the cleanup of stored messages"
 NEXT_AGENT: Final = "+"
 """Sorts directly after the `*` that ends an agent's name in a key."""
 LAST_IN_LINE: Final = "~"
@@ -139,10 +130,7 @@ class DurableMessages(Deliveries):
         self._handling: dict[str, Turn] = {}
         """The key of a message whose method has returned -> its turn, until the commit ends."""
         self._tidying = False
-        self._listed: dict[str, str] = {}
-        """The ID of each dead letter that was last listed -> the key of its row in `DEAD`."""
-        self._dead_credit_rows = 0
-        """While it is negative, the cleanups pay for the last count of the dead letters."""
+        self.dead_letters = StoredDeadLetters(context)
 
     def _binding(self, name: str) -> AgentRecord | None:
         return self._directory.lookup(name)
@@ -439,13 +427,6 @@ class DurableMessages(Deliveries):
             self._tidying = True
             self._spawn(self._tidy(), "clean up messages")
 
-    async def _delete(self, keys: Sequence[str], namespace: str) -> None:
-        """Delete rows that nothing needs any more. After a failure, the next cleanup does."""
-        if keys:
-            command = commands.txn([], [commands.delete(key, namespace) for key in keys])
-            with self._context.error_log.attempt(CLEANUP):
-                await self._group.propose(command, 64 * len(keys) + sum(map(len, keys)), CALL_S)
-
     async def _tidy(self) -> None:
         """On the leader, clean up each line and the dead letters."""
         try:
@@ -456,7 +437,7 @@ class DurableMessages(Deliveries):
                 start = line[:-1] + NEXT_AGENT
                 await asyncio.sleep(0)
             await self._tidy_stops()
-            await self._tidy_dead()
+            await self.dead_letters.trim()
         finally:
             self._tidying = False
 
@@ -477,15 +458,15 @@ class DurableMessages(Deliveries):
             if message is None:
                 over.append(row.key)
             elif is_late and message.is_default:
-                await self._dead_letter(row, message, STOPPED)
+                await self.dead_letters.add(row, message, STOPPED)
             elif machine.agent(name) is not None:
                 break
             elif is_pending and not self._is_recent(message):
-                await self._dead_letter(row, message, f"agent {name!r} does not exist{failure}")
+                await self.dead_letters.add(row, message, f"agent {name!r} does not exist{failure}")
             if len(over) == HANDLED_ROWS:
-                await self._delete(over, AGENT_MESSAGES)
+                await delete_rows(self._context, over, AGENT_MESSAGES)
                 over.clear()
-        await self._delete(over, AGENT_MESSAGES)
+        await delete_rows(self._context, over, AGENT_MESSAGES)
 
     async def _tidy_stops(self) -> None:
         """Forget each stop that no pending message precedes."""
@@ -499,110 +480,6 @@ class DurableMessages(Deliveries):
                 )
                 with self._context.error_log.attempt(CLEANUP):
                     await self._group.propose(command, 2 * len(stop.key), CALL_S)
-
-    async def _dead_letter(self, row: KvRecord, message: DurableMessage, why: str) -> None:
-        """Make a message a dead letter, unless it was handled meanwhile."""
-        written = _rewritten(row, message, why)
-        command = commands.txn(
-            [commands.compare(row.key, "version", "=", row.version, ns=AGENT_MESSAGES)],
-            [
-                commands.put(row.key, written, ns=AGENT_MESSAGES),
-                list_as_dead(message, row.key, ""),
-            ],
-        )
-        with self._context.error_log.attempt(CLEANUP):
-            size_bytes = len(written) + 2 * len(row.key)
-            _, _, answer = await self._group.propose(command, size_bytes, CALL_S)
-            if results.raise_for(answer, CLEANUP)[1]:
-                text = f"{self.what} {row.key!r} was dead-lettered"
-                self._group.failures.failed("messages", text, why)
-
-    async def _tidy_dead(self) -> None:
-        """Trim the dead letters of each class to their limit, oldest first."""
-        self._dead_credit_rows = min(0, self._dead_credit_rows + DEAD_ROWS)
-        if self._dead_credit_rows:
-            return
-        group, sizes = self._group, Counter[str]()
-        for row in group.machine.kv_rows_reverse("", DEAD):
-            self._dead_credit_rows -= 1
-            if not self._dead_credit_rows % PAGE_ROWS:
-                await asyncio.sleep(0)
-            if not (dead := self._read_dead(row.key)):
-                await self._delete([row.key], DEAD)
-                continue
-            record, message = dead
-            key = record.key
-            owner = owner_of(group, target_of(key), read_stamped(row.value)[1])
-            large_bytes = size_of(message.body) - len(message.body)
-            sizes[owner] += durable_message.DEAD_OVERHEAD_BYTES + len(record.value) + large_bytes
-            if sizes[owner] <= durable_message.DEAD_BYTES_MAX:
-                continue
-            command = commands.txn(
-                [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
-                [commands.delete(key, AGENT_MESSAGES), commands.delete(row.key, DEAD)],
-            )
-            with self._context.error_log.attempt(CLEANUP):
-                await group.propose(command, 2 * len(row.key), CALL_S)
-                group.failures.dead_letters_deleted(owner, group.clock.monotonic())
-
-    # --- dead letters -----------------------------------------------------------------------------
-
-    def dead_letters(self, name: str | None) -> Iterator[DeadLetter | None]:
-        """Read the dead letters that the Raft group stores for an agent or all, oldest first.
-
-        A row that is skipped yields None, so that the reader can pause after any row.
-        """
-        if name is None:
-            self._listed.clear()
-        for row in self._group.machine.kv_rows("", DEAD):
-            is_wanted = name in (None, target_of(row.key.partition("*")[2]))
-            if letter := self._letter(row.key) if is_wanted else None:
-                self._listed[letter.id] = row.key
-            yield letter
-
-    def with_id(self, id_: str) -> list[DeadLetter]:
-        """Return the dead letter with this ID, if it was listed here."""
-        letter = self._letter(self._listed.pop(id_, ""))
-        return [letter] if letter else []
-
-    def _read_dead(self, listed: str) -> tuple[KvRecord, DurableMessage] | None:
-        """Return the row and the message that a key of `DEAD` lists, unless it was retried."""
-        record = self._group.machine.kv_get(listed.partition("*")[2], AGENT_MESSAGES)
-        message = record and read_message(record.value)
-        return (record, message) if record and message and message.why else None
-
-    def _letter(self, listed: str) -> DeadLetter | None:
-        if not (dead := self._read_dead(listed)):
-            return None
-        record, message = dead
-        key = record.key
-        kind = hook_of(key, message) or "tell"
-        sender = "client" if line_of(key).endswith("*client*") else message.sender
-        at = self._group.time.to_wall_ms(message.at_ms) / 1000
-        letter = DeadLetter(at, target_of(key), message.method, kind, sender, message.why)
-        # A periodic reminder rewrites its letter. Others get a new ID each time they fail.
-        id_ = letter_id(key if kind == "reminder" else f"{key} {record.version}")
-        body = loaded(self._group.machine, message.body)
-        return RetryableLetter.of(letter, id_, body, partial(self._again, listed))
-
-    async def _again(self, listed: str) -> None:
-        key = listed.partition("*")[2]
-        if not (dead := self._read_dead(listed)):
-            raise Refused(f"the message to agent {target_of(key)!r} is no longer a dead letter")
-        record, message = dead
-        data = _rewritten(record, message, "")
-        command = commands.txn(
-            [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
-            [commands.put(key, data, ns=AGENT_MESSAGES), commands.delete(listed, DEAD)],
-        )
-        _, _, answer = await self._group.propose(command, 2 * len(listed) + len(data), None)
-        if not results.raise_for(answer, f"send a message to agent {target_of(key)!r} again")[1]:
-            raise Refused(f"the dead letter of agent {target_of(key)!r} has changed meanwhile")
-
-
-def _rewritten(row: KvRecord, message: DurableMessage, why: str) -> bytes:
-    """Return the next value of a message's row: a dead letter, or pending if `why` is empty."""
-    return codec.dumps([read_stamped(row.value)[0] + 1, message._replace(why=why).encode()])
 
 
 def _waiting_turn(wait: Work) -> Message:

@@ -9,7 +9,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import NotFound
 from quorate.hosts.admin.rpc import agents as rpc
-from quorate.hosts.agents.reminders.durable_messages import DurableMessages
+from quorate.hosts.agents.reminders.stored_dead_letters import StoredDeadLetters
 from quorate.hosts.api import agents as http
 from quorate.hosts.model import durable_message
 from tests.async_tests import run_test
@@ -48,7 +48,7 @@ async def test_listing_dead_letters_yields_to_the_event_loop(monkeypatch, entry)
             await account.send(100, "")
         await pause(30)
         reads = [0]  # the letters that were decoded in each iteration of the event loop
-        read = DurableMessages._letter
+        read = StoredDeadLetters._letter
 
         def counted(messages, key):
             if letter := read(messages, key):
@@ -57,7 +57,7 @@ async def test_listing_dead_letters_yields_to_the_event_loop(monkeypatch, entry)
                 reads[-1] += 1
             return letter
 
-        monkeypatch.setattr(DurableMessages, "_letter", counted)
+        monkeypatch.setattr(StoredDeadLetters, "_letter", counted)
         call = SimpleNamespace(host=host, left_s=5)
         listing = asyncio.ensure_future(
             {
@@ -97,7 +97,7 @@ async def test_dead_letters_of_stopped_agents_count_to_their_class(monkeypatch, 
             {"entry": "client"},
         ),
         (
-            ("quorate.hosts.agents.reminders.durable_messages.read_stamped", lambda _: (0, b"")),
+            ("quorate.hosts.agents.reminders.stored_dead_letters.read_stamped", lambda _: (0, b"")),
             test_dead_letters_of_stopped_agents_count_to_their_class,
             {"method": "send"},
         ),

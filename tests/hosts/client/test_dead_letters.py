@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT
-from quorate.hosts.agents.reminders.durable_messages import DurableMessages
+from quorate.hosts.agents.reminders.stored_dead_letters import StoredDeadLetters
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, until
@@ -119,7 +119,7 @@ async def test_retrying_a_listed_letter_reads_no_other(monkeypatch):
         await until(lambda: len(cluster.hosts["a"].agents.dead_letters()) == 2)
         letters = await client.agents.dead_letters()
         Mailer.is_broken = False
-        monkeypatch.delattr(DurableMessages, "dead_letters")
+        monkeypatch.delattr(StoredDeadLetters, "read")
         for letter in letters:
             await letter.retry()
         await until(lambda: Mailer.calls.count("one") == Mailer.calls.count("two") == 3)

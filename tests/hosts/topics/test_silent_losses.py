@@ -83,7 +83,7 @@ def test_a_group_keeps_dead_letters_up_to_a_size(monkeypatch, caplog, bug):
         assert any(one.levelname == "ERROR" and "deleted" in one.message for one in caplog.records)
 
 
-@pytest.mark.parametrize("bug", ["", "agents.reminders.durable_messages.owner_of"])
+@pytest.mark.parametrize("bug", ["", "agents.reminders.stored_dead_letters.owner_of"])
 @pytest.mark.parametrize("is_stored", [True, False])
 def test_one_class_does_not_displace_the_dead_letters_of_another(monkeypatch, bug, is_stored):
     monkeypatch.setattr(durable_message, "DEAD_BYTES_MAX", 55_000)
