@@ -25,6 +25,8 @@ STATE = "state/*/data.mdb"
 
 
 class Note(quorate.Agent):
+    consistency = "eventual"  # so that its state is in the files of the stores
+
     async def write(self, text: str) -> None:
         await self.state.put("text", text)
 
