@@ -392,16 +392,14 @@ class Proposer:
         self.waiting = {**renewed, **self.waiting}
         return ended
 
-    def on_refused(self, batch: Batch, refusal: Any, now: float) -> Ended:
-        """Handle the refusal of one copy of a batch."""
+    def on_refused(self, session: int, sequences: list[int], refusal: Any, now: float) -> Ended:
+        """Handle the refusal of one copy of the batch with these commands."""
         row = row_of(refusal)
         self.counters.refused += 1
         ended: Ended = []
-        if self.session is None or batch.session != self.session.id:
+        if self.session is None or session != self.session.id:
             return ended
-        for pending in batch.members:
-            if self.inflight.get(pending.sequence) is not pending:
-                continue
+        for pending in filter(None, map(self.inflight.get, sequences)):
             if pending.copies > 0:
                 pending.copies -= 1
             pending.refused = row

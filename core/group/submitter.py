@@ -20,7 +20,6 @@ from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Failure
 from quorate.core.group.pending import (
     COMMAND_OVERHEAD_BYTES,
-    Batch,
     Ended,
     Pending,
     ProposerLimits,
@@ -191,12 +190,14 @@ class Submitter:
         batches, late = self.proposer.take(now)
         for batch in batches:
             data = self.encode(batch.session, batch.ack_low, batch.commands(), batch.fences())
-            self.driver.submit(data, partial(self.on_refused, batch))
+            # A follower keeps the callback for seconds, so it must not hold the commands.
+            sequences = [pending.sequence for pending in batch.members]
+            self.driver.submit(data, partial(self.on_refused, batch.session, sequences))
         if late:
             self._end(late)
 
-    def on_refused(self, batch: Batch, refusal: Any) -> None:
-        self._end(self.proposer.on_refused(batch, refusal, self.clock.monotonic()))
+    def on_refused(self, session: int, sequences: list[int], refusal: Any) -> None:
+        self._end(self.proposer.on_refused(session, sequences, refusal, self.clock.monotonic()))
 
     def _end(self, ended: Ended) -> None:
         for pending, error in ended:

@@ -10,6 +10,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import run
 from quorate.core.group import admission, proposer
+from quorate.core.group.pending import Pending
 from quorate.core.group.send_window import SendWindow
 from quorate.core.wire import pacer
 from quorate.hosts.stalls import leader_check
@@ -234,3 +235,16 @@ def test_refusals_leave_no_work_for_the_garbage_collector():
     finally:
         gc.enable()
     assert refused > 400 and retained < 20
+
+
+def test_a_follower_keeps_no_command_that_was_answered():
+    def commands_in_memory():
+        gc.collect()
+        return sum(type(value) is Pending for value in gc.get_objects())
+
+    async def scenario(host, _):
+        before = commands_in_memory()
+        await asyncio.gather(*(host.kv.put("key", number) for number in range(100)))
+        return commands_in_memory() - before
+
+    assert on_follower(scenario) < 10
