@@ -41,7 +41,7 @@ class Saga(quorate.Agent):
 
     @quorate.durable
     async def charge(self, seconds):
-        await quorate.step("charge", sleep, seconds, undo=disconnect)
+        await quorate.step("charge", sleep, seconds, undo=disconnect, on_cancel="stop")
         await quorate.receive("go")
 
 

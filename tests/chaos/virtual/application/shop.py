@@ -14,7 +14,7 @@ import pytest
 
 import quorate
 
-BUGS = ("forgotten_strong", "blind_retry", "repeated_job", "effect_outside_step", "stale_read")
+BUGS = ("weak_counter", "blind_retry", "repeated_job", "effect_outside_step", "stale_read")
 FIRST_SEED = int(os.environ.get("SHOP_FIRST_SEED", "0"))
 SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("SHOP_SEEDS", "20")))
 ORDERS = 12
@@ -46,10 +46,8 @@ world = ExternalSystems()
 class Invoices(quorate.Agent):
     async def next_number(self) -> int:
         number = await self.state.get("last", default=0) + 1
-        if world.bug == "forgotten_strong":
-            await self.state.put("last", number)
-        else:
-            await self.state.put("last", number, consistency="strong")
+        level = "eventual" if world.bug == "weak_counter" else None
+        await self.state.put("last", number, consistency=level)
         return number
 
 
@@ -144,7 +142,7 @@ async def test_shop(quorate_cluster):
     await asyncio.sleep(5)
 
     once_each = dict.fromkeys(range(ORDERS), 1)
-    assert len({invoice for invoice, _ in placed}) == ORDERS, "forgotten_strong"
+    assert len({invoice for invoice, _ in placed}) == ORDERS, "weak_counter"
     assert await host.agents.get(Wallet, "wallet").spend(0) == 100 * ORDERS, "blind_retry"
     assert world.mail.done == once_each, "repeated_job"
     assert world.courier.done == once_each, "effect_outside_step"

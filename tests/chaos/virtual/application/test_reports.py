@@ -19,6 +19,8 @@ FORGETFUL = """
 import contextlib, pytest, quorate
 
 class Cart(quorate.Agent):
+    consistency = "eventual"
+
     async def add(self, sku):
         count = await self.state.get(sku, default=0) + 1
         await self.state.put(sku, count)
@@ -80,8 +82,8 @@ def test_a_failure_shows_the_calls_among_few_faults_and_a_command_that_replays_i
     options = ("-x", f"--quorate-shrink={PROCESS_S}", *passing)
     said = run_pytest(tmp_path, "test cart.py", *options).stdout
     assert re.search(r"Shrunk from [2-9] to 1 faults", said), said
-    assert re.search(r"\d a?\s+a  cart:1.add\('apple'\) -> \d.*\[test cart.py:16\]", said), said
-    assert re.search(r"[bc]  cart:1: state.put\('apple', \d+\) -> ok  \[test cart.py:7\]", said)
+    assert re.search(r"\d a?\s+a  cart:1.add\('apple'\) -> \d.*\[test cart.py:18\]", said), said
+    assert re.search(r"[bc]  cart:1: state.put\('apple', \d+\) -> ok  \[test cart.py:9\]", said)
     assert re.search(r"nemesis: kill [bc] after it acknowledged a write", said)
 
     (command,) = re.findall(r"^replay: (.*)", said, re.MULTILINE)
