@@ -51,13 +51,16 @@ from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fiel
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
 from quorate.hosts.model.message import (
+    IMPLICIT,
     MESSAGE_BYTES,
+    OWNER,
     PATIENT,
+    RECEIPT,
+    RETRY_ID,
     TELL_KEPT_S,
     WAIT_S,
     WAITING_BYTES_MAX,
 )
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT, RETRY_ID
 from quorate.hosts.model.signatures import Signature, read_answer
 
 Call = tuple[str, str, Args, Named, "Named | None"]

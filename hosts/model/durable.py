@@ -17,8 +17,8 @@ from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.fingerprints import CALLER, UNKNOWN_CALLER
 from quorate.core.retry import ErrorClasses, check_classes
 from quorate.core.typed import Reader
+from quorate.hosts.model.message import IMPLICIT
 from quorate.hosts.model.names import check_durable
-from quorate.hosts.model.repeated_attempts import IMPLICIT
 from quorate.hosts.model.turn import Turn, current_turn
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -33,7 +33,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.tasks import start_task
 from quorate.core.value_checks import are_simple
 from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.message import HAS_EFFECT
+from quorate.hosts.model.message import HAS_EFFECT, IMPLICIT, OWNER
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.model.write_results import pack, unpack
 
@@ -42,15 +42,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("quorate.agents")
 
-OWNER: Final = "owner"
-"""The option of a call that names the work which may repeat it: its kind and key, NUL-separated."""
-IMPLICIT: Final = "implicit"
-"""The option of an ask whose request ID was derived. Its result is stored only if it had an effect.
-"""
-RETRY_ID: Final = "retry_id"
-"""With `IMPLICIT` and `retry=`: the generated ID under which any other result is stored."""
-RECEIPT: Final = "receipt"
-"""The option of a tell that holds the key of its receipt."""
 WRITES: Final = (
     *("put", "delete", "delete_prefix", "cas", "update", "increment", "txn"),
     *("operate", "append", "publish"),

@@ -35,7 +35,7 @@ async def test_the_command_and_the_events(tmp_path, capsys):
             await typed("publish a/b paid.1 1 --consistency strong --request-id r")
         await typed("publish a/b sent.1 --consistency strong")
         await typed("publish c s --consistency strong")
-        assert await typed("publish a/b paid.2 2") == "eventual, at a\n"
+        assert await typed("publish a/b paid.2 2") == "strong, at a\n"
         assert await typed("watch a/b 'paid.*' --after 0 --count 2") == "paid.1: 1\npaid.2: 2\n"
         assert await typed("list --limit 1") == "a/b\nmore with --after a/b\n"
         assert await typed("list --after a/b") == "c\n"

@@ -27,10 +27,9 @@ from quorate.hosts.model.durable_message import WHY_CHARS_MAX, DurableMessage
 from quorate.hosts.model.envelope import DISCONNECTED, READER_LEFT, decode_call
 from quorate.hosts.model.former_names import is_script_alias
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import FOLLOWS, PATIENT, WAIT_S
+from quorate.hosts.model.message import FOLLOWS, IMPLICIT, OWNER, PATIENT, RECEIPT, RETRY_ID, WAIT_S
 from quorate.hosts.model.message import Message as AgentMessage
 from quorate.hosts.model.names import check_name
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, RECEIPT, RETRY_ID
 from quorate.hosts.model.signatures import PASS_THROUGH
 
 METHOD_CHARS_MAX: Final = 256

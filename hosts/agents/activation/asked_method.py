@@ -21,7 +21,8 @@ from quorate.core.errors import Unavailable
 from quorate.core.fence import unfenced
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.machine import commands
-from quorate.hosts.model.repeated_attempts import OWNER, RepeatedWork, intercept
+from quorate.hosts.model.message import OWNER
+from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

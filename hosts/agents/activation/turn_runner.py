@@ -31,8 +31,14 @@ from quorate.hosts.model.classes import Method
 from quorate.hosts.model.envelope import decode_call, isolated_answer
 from quorate.hosts.model.lifecycle import Status
 from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.message import HAS_EFFECT, MIN_VERSION, NO_ARGUMENTS, Message
-from quorate.hosts.model.repeated_attempts import IMPLICIT, RETRY_ID
+from quorate.hosts.model.message import (
+    HAS_EFFECT,
+    IMPLICIT,
+    MIN_VERSION,
+    NO_ARGUMENTS,
+    RETRY_ID,
+    Message,
+)
 from quorate.hosts.model.turn import (
     COMMITTING,
     ENDED,

@@ -28,14 +28,8 @@ from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, is_st
 from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call, encode_call
-from quorate.hosts.model.message import PATIENT, WAIT_S
-from quorate.hosts.model.repeated_attempts import (
-    IMPLICIT,
-    OWNER,
-    RETRY_ID,
-    RepeatedWork,
-    repeated_work,
-)
+from quorate.hosts.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
+from quorate.hosts.model.repeated_attempts import RepeatedWork, repeated_work
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender

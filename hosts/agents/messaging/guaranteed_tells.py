@@ -67,11 +67,12 @@ from quorate.hosts.model.message import (
     BEHIND,
     MESSAGE_BYTES,
     MIN_VERSION,
+    OWNER,
+    RECEIPT,
     WAITING_BYTES_MAX,
     Sender,
 )
 from quorate.hosts.model.names import home_of
-from quorate.hosts.model.repeated_attempts import OWNER, RECEIPT
 from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:

@@ -47,16 +47,9 @@ from quorate.hosts.agents.runs.steps import is_in_run as is_in_run
 from quorate.hosts.agents.state.deduplication import RELEASED
 from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
-from quorate.hosts.model.message import MIN_VERSION
+from quorate.hosts.model.message import IMPLICIT, MIN_VERSION, OWNER, RECEIPT
 from quorate.hosts.model.names import check_durable, home_of
-from quorate.hosts.model.repeated_attempts import (
-    IMPLICIT,
-    OWNER,
-    RECEIPT,
-    RepeatedWork,
-    arguments_digest,
-    repeated_work,
-)
+from quorate.hosts.model.repeated_attempts import RepeatedWork, arguments_digest, repeated_work
 from quorate.hosts.model.signatures import PASS_THROUGH
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import check_id

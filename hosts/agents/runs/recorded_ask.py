@@ -14,8 +14,8 @@ from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppab
 from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.message import HAS_EFFECT
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER, repeated_work
+from quorate.hosts.model.message import HAS_EFFECT, IMPLICIT, OWNER
+from quorate.hosts.model.repeated_attempts import repeated_work
 from quorate.hosts.model.signatures import read_answer
 
 if TYPE_CHECKING:

@@ -32,7 +32,7 @@ from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.repeated_attempts import IMPLICIT, OWNER
+from quorate.hosts.model.message import IMPLICIT, OWNER
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, loaded
 
 if TYPE_CHECKING:
