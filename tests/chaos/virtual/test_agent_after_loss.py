@@ -10,6 +10,8 @@ from tests.scenarios import FAST, run_scenario
 
 
 class Note(quorate.Agent):
+    consistency = "eventual"
+
     async def write(self):
         await self.state.put("text", self.name)
 

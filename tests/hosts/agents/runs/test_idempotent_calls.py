@@ -8,7 +8,6 @@ import quorate
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.group import Group
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
-from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.runs import retention
 from tests.hosts.agents.runs.children_support import (
     EVENTS,
@@ -80,7 +79,7 @@ async def test_an_ask_of_an_unknown_method_replays_where_it_is_known(monkeypatch
         return answer
 
     async with family(body) as (_, host, run):
-        monkeypatch.setattr(AgentProxy, "_declared", lambda *_: None)
+        monkeypatch.setattr("quorate.hosts.agents.messaging.proxy._declared", lambda *_: None)
         await pause(3)
         monkeypatch.undo()
         await replay(host)
