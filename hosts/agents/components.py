@@ -55,8 +55,8 @@ from quorate.hosts.agents.runs.concurrency_slots import Admissions
 from quorate.hosts.agents.runs.index import RunIndex
 from quorate.hosts.agents.runs.local_runs import LocalRuns
 from quorate.hosts.agents.runs.old_runs import IndexingRunCollector
-from quorate.hosts.agents.runs.private_runs import PrivateRuns
 from quorate.hosts.agents.runs.retention import OrphanedRuns
+from quorate.hosts.agents.runs.run_purger import RunPurger
 from quorate.hosts.agents.runs.runs import Runs
 from quorate.hosts.agents.runs.schedules import Schedules
 from quorate.hosts.agents.state.states import AgentStates
@@ -220,7 +220,7 @@ class AgentComponents:
         self.admissions = Admissions(context)
         self.run_collector = IndexingRunCollector(context)
         self.orphaned_runs = OrphanedRuns(context)
-        self.private_runs = PrivateRuns(context, self.runs)
+        self.run_purger = RunPurger(context, self.runs)
         self.ownership = Ownership(context, self.bindings, this_host)
         self.restarts = Restarts(
             context,

@@ -136,7 +136,7 @@ class AgentEngine:
             parts.revival.on_beat()
             parts.run_collector.on_beat()
             parts.orphaned_runs.on_beat()
-            parts.private_runs.on_beat()
+            parts.run_purger.on_beat()
             parts.run_index.on_beat()
             parts.activations.crashes.collector.on_beat()
         parts.schedules.on_beat()
@@ -208,7 +208,7 @@ class AgentEngine:
             parts.admissions.on_applied()
         if changes or effects.agent_runs:
             parts.orphaned_runs.on_applied(changes, effects.agent_runs)
-            parts.private_runs.on_applied(changes)
+            parts.run_purger.on_applied(changes)
             parts.local_runs.on_applied(changes, effects.agent_runs)
         if changes or downs or leases:
             parts.ownership.on_applied(changes, downs)
@@ -349,7 +349,7 @@ class AgentEngine:
             parts.revival,
             parts.run_collector,
             parts.orphaned_runs,
-            parts.private_runs,
+            parts.run_purger,
             parts.run_index,
             parts.schedules,
             parts.job_outbox,
@@ -403,7 +403,7 @@ class AgentEngine:
             parts.activations.crashes,
             *(parts.local_runs, parts.run_collector, parts.schedules, parts.revival),
             parts.job_outbox,
-            *(parts.orphaned_runs, parts.private_runs, parts.admissions),
+            *(parts.orphaned_runs, parts.run_purger, parts.admissions),
             *(parts.restarts, parts.ownership, parts.states, parts.durable_messages),
         ):
             await part.wait_stopped()

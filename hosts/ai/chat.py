@@ -36,9 +36,9 @@ from quorate.core.errors import (
 from quorate.core.retry import Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.output import EventChannel
-from quorate.hosts.agents.runs.private_runs import make_private
 from quorate.hosts.agents.runs.result_metadata import with_note
 from quorate.hosts.agents.runs.rows import OVER, RUNS, RunRow
+from quorate.hosts.agents.runs.run_purger import purge_runs_on_death
 from quorate.hosts.agents.runs.steps import StepCall, Steps, current_run, patched, step
 from quorate.hosts.agents.state.internal_api import size_after_turn
 from quorate.hosts.ai import durable_backend, files, partial_answer
@@ -513,7 +513,7 @@ class Chat(Agent):
     ) -> tuple[list[str], int]:
         if not self.keep_state:
             group = self._activation.host.context.group
-            await PATIENT.call(make_private, group, self._activation.record)
+            await PATIENT.call(purge_runs_on_death, group, self._activation.record)
         await self._check_fits(chars, files_bytes)
         line = await self._line()
         if len(line) >= QUESTIONS_MAX:

@@ -69,10 +69,10 @@ def arguments_digest(args: tuple[Any, ...], kwargs: Mapping[str, Any], method: s
     return blake2b(codec.canonical(encode_call(args, dict(kwargs), method))).hexdigest()
 
 
-def repeated_work(options: Mapping[str, Any] | None = None) -> RepeatedWork | None:
+def idempotent_attempt(options: Mapping[str, Any] | None = None) -> IdempotentAttempt | None:
     """Return the attempt that makes a call, unless the call's options name a weaker delivery."""
     work = current_attempt.get()
-    if not isinstance(work, RepeatedWork) or not work.is_current():
+    if not isinstance(work, IdempotentAttempt) or not work.is_current():
         return None
     return None if options and options.get("delivery") not in (None, "exactly_once") else work
 
@@ -81,11 +81,11 @@ def intercept(
     call: Callable[..., Any], args: tuple[Any, ...], options: Options
 ) -> Awaitable[Any] | None:
     """Show a write or a publish to the attempt that makes it: see `Intercept`."""
-    work = repeated_work() if getattr(call, "__name__", "") in WRITES else None
+    work = idempotent_attempt() if getattr(call, "__name__", "") in WRITES else None
     return None if work is None else work.intercept(call, args, options)
 
 
-class RepeatedWork(Attempt):
+class IdempotentAttempt(Attempt):
     """One attempt. Within its `with` block, it is the `current_attempt`.
 
     Args:

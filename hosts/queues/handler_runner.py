@@ -28,7 +28,7 @@ from quorate.core.tasks import resolve, start_task
 from quorate.core.typed.details import unmarked
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef
@@ -352,7 +352,7 @@ class Worker:
         job, fn, timeout_s = attempt.job, attempt.stage.fn, self._limits.timeout_s
         request_id.set(f"{job.id}/{job.stage}" if job.stage else job.id)
         put_us = job._view.get("put_us")  # pyright: ignore[reportPrivateUsage]
-        work = RepeatedWork(f"job\0{self._ref.name}\0{job.id}\0{put_us}", job.stage)
+        work = IdempotentAttempt(f"job\0{self._ref.name}\0{job.id}\0{put_us}", job.stage)
         work.is_over = put_us is None
         current_attempt.set(work)
         acting_instance.set(None)  # a job is fenced by its token, whoever started its worker

@@ -28,9 +28,9 @@ from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.messaging.options import DELIVERIES
 from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
-from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
+from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 from quorate.hosts.model.leader_task import LeaderTask
-from quorate.hosts.model.repeated_attempts import repeated_work
+from quorate.hosts.model.repeated_attempts import idempotent_attempt
 from quorate.hosts.model.turn import PendingCommit, Turn, current_turn
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
@@ -87,7 +87,7 @@ async def put_once(
         The jobs, or none if the caller must put them as usual.
     """
     scope, asked_id = current_scope(), change.get("request_id")
-    work, stored = repeated_work({"delivery": delivery}), list[Job[Any]]()
+    work, stored = idempotent_attempt({"delivery": delivery}), list[Job[Any]]()
     if delivery == "exactly_once" and scope is not None and scope.records("put"):
         content = content_of(f"queue {ref.name!r}", [options.key, asked_id], *values.values())
         name = scope.name("put", content)
@@ -129,7 +129,7 @@ class RecordedJob(Job[T]):
         self._is_implicit = is_implicit
 
     def __await__(self) -> Generator[Any, None, Any]:
-        scope, work = current_scope(), repeated_work()
+        scope, work = current_scope(), idempotent_attempt()
         if self._is_implicit and work is not None:
             what = f"result from {self._ref.name}"
             return work.once(self._ref.transport, what, self.id, self._result).__await__()
@@ -210,13 +210,13 @@ class JobOutbox(LeaderTask):
         encoded = encode_options(options)
         if jobs and self._room(ref.name) < len(jobs):
             raise checks.full(ref.name)
-        rows, commits, added = list[tuple[str, bytes]](), list[Outgoing](), list[Job[Any]]()
+        rows, commits, added = list[tuple[str, bytes]](), list[OutboxEntry](), list[Job[Any]]()
         for own_id, value, stored in jobs:
             position = self._id()
             view: View = {"id": own_id or position, "data": value, "key": options.key}
             key = outbox_key(ref.name, view["id"])
             rows.append((key, codec.dumps([stored, encoded, *([position] if own_id else ())])))
-            outgoing = Outgoing(key, partial(self._send_soon, ref.name))
+            outgoing = OutboxEntry(key, partial(self._send_soon, ref.name))
             if is_reference(stored):
                 outgoing.prepare = partial(_add_upload, stored)
             view["carried"] = options.carried
@@ -333,7 +333,7 @@ class _TurnJob(Job[T]):
     """A job that exists only once its turn has committed, or has released it by waiting for it."""
 
     def __init__(
-        self, ref: QueueRef, view: View, turn: Turn, outgoing: Outgoing, is_releasable: bool
+        self, ref: QueueRef, view: View, turn: Turn, outgoing: OutboxEntry, is_releasable: bool
     ) -> None:
         super().__init__(ref, view)
         self._outgoing = outgoing

@@ -17,7 +17,7 @@ from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
 from quorate.core.tasks import start_task
-from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row
@@ -35,7 +35,7 @@ async def _call(handle: Handle, row: Row, claim: str) -> BaseException | None:
     """Run a handler. Return an error that is not an `Exception`, such as `GeneratorExit`."""
     acting_instance.set(None)  # a message is fenced by its claim, whoever started the worker
     try:
-        with RepeatedWork(f"message\0{claim}", (row.id, row.group_revision)) as work:
+        with IdempotentAttempt(f"message\0{claim}", (row.id, row.group_revision)) as work:
             work.is_over = not row.group_revision
             await handle(row)
             if work.storing:

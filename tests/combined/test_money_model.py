@@ -15,7 +15,7 @@ from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.runs import seen_values
 from quorate.hosts.agents.runs.replay import body
 from quorate.hosts.agents.runs.steps import StepCall
-from quorate.hosts.model.repeated_attempts import RepeatedWork
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt
 from quorate.hosts.queues import outbox
 from quorate.hosts.testing.cluster_programs import HostPrograms
 from quorate.hosts.testing.rolling_restart import restart_when_safe
@@ -259,7 +259,7 @@ FORMER_DEFAULTS = {
     "tells leave at once": (guaranteed_tells, "strong_turn", lambda: None),
     "jobs leave at once": (outbox, "strong_turn", lambda: None),
     "a replay repeats calls": (body.Body, "record_plain_calls", lambda *_: None),
-    "a retry repeats calls": (RepeatedWork, "is_current", lambda _: False),
+    "a retry repeats calls": (IdempotentAttempt, "is_current", lambda _: False),
     "a mistake undoes": (body, "MISTAKES", ()),
     "a cancel stops a step": (StepCall, "finishes_for_undo", False),
     "runs overwrite": (seen_values, "SEEN_KEYS_MAX", 0),

@@ -11,10 +11,10 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.hosts.agents import call_owners
-from quorate.hosts.agents.runs import executor, plain_calls
+from quorate.hosts.agents.runs import call_matcher, executor
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.state import deduplication
-from quorate.hosts.model.repeated_attempts import RepeatedWork
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt
 from tests.async_tests import run_test
 from tests.hosts.agents.runs.hosts import pause
 from tests.scenarios import FAST
@@ -155,7 +155,7 @@ async def test_a_dead_letter_that_is_retried_a_day_later_repeats_nothing(kind):
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
-        (RepeatedWork, "is_current", lambda _: False),
+        (IdempotentAttempt, "is_current", lambda _: False),
         (call_owners, "is_unfinished", lambda *_: False),
     ],
 )
@@ -355,7 +355,7 @@ async def test_a_run_without_records_makes_its_calls_at_most_once_more(monkeypat
 
 async def test_no_size_and_no_number_of_asks_fails_a_run(monkeypatch):
     monkeypatch.setattr(executor, "STEPS_MAX", 3)
-    monkeypatch.setattr(plain_calls, "CALLS_MAX", 20)
+    monkeypatch.setattr(call_matcher, "CALLS_MAX", 20)
     monkeypatch.setattr(deduplication, "REQUESTS_BYTES_MAX", 1)
     async with cluster_of(2) as (_, host):
 

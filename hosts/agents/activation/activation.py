@@ -50,7 +50,7 @@ from quorate.hosts.model.lifecycle import (
     next_status,
 )
 from quorate.hosts.model.message import DEGRADED, Message, Sender, Work
-from quorate.hosts.model.repeated_attempts import repeated_work
+from quorate.hosts.model.repeated_attempts import idempotent_attempt
 from quorate.hosts.model.start_spec import Spec, meta_of
 from quorate.hosts.model.turn import COMMITTED, COMMITTING, Turn, current_turn
 from quorate.hosts.user_code.failures import text_of
@@ -627,7 +627,7 @@ def strong_turn() -> Turn | None:
     if activation.anonymous:
         return None
     # The result of a step is a strong write, whatever the level of its agent.
-    is_step = turn.message.work is not None and repeated_work() is not None
+    is_step = turn.message.work is not None and idempotent_attempt() is not None
     return turn if is_step or activation.state.is_strong else None
 
 

@@ -22,9 +22,9 @@ from quorate.core.tracing import CARRIED, in_use
 from quorate.core.usage_warnings import warn_once
 from quorate.core.value_checks import is_simple
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
-from quorate.hosts.agents.activation.asked_method import AskedMethod
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
+from quorate.hosts.agents.activation.method_attempt import MethodAttempt
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
 from quorate.hosts.agents.state.deduplication import Answer, call_fingerprint
 from quorate.hosts.model.classes import Method
@@ -276,7 +276,7 @@ async def _run_traced(
 def _attempt_of(activation: Activation, options: dict[str, Any]) -> AbstractContextManager[object]:
     """Return the attempt that a turn is, if its sender may repeat it without the program's ID."""
     if IMPLICIT in options:  # a method that only calls others is repeated, but not their effects
-        return AskedMethod(activation, options)
+        return MethodAttempt(activation, options)
     if GUARANTEED not in options or "request_id" in options:
         return nullcontext()
     return fingerprints.attempting(fingerprints.Attempt(activation.name, options[GUARANTEED]))
@@ -322,7 +322,7 @@ async def run_method(
     else:
         value = call_method(activation, turn, method)
         if method.waits:
-            value = await (_asked_method().follow_method(value) if is_implicit else value)
+            value = await (_method_attempt().follow_method(value) if is_implicit else value)
         if method.signature is not None and message.kind == "ask":
             method.signature.check_answer(value)
         if (flood := activation.sharing.flood) and not turn.shared:
@@ -352,12 +352,12 @@ async def run_method(
     return value
 
 
-def _asked_method() -> AskedMethod:
-    return cast(AskedMethod, fingerprints.current_attempt.get())
+def _method_attempt() -> MethodAttempt:
+    return cast(MethodAttempt, fingerprints.current_attempt.get())
 
 
 def _has_effect(turn: Turn) -> bool:
-    has_sent = turn.recipients or turn.jobs or _asked_method().has_effect
+    has_sent = turn.recipients or turn.jobs or _method_attempt().has_effect
     return bool(has_sent or turn.marks or (turn.buffer and turn.buffer.has_writes))
 
 

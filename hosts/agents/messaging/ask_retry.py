@@ -29,7 +29,7 @@ from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
-from quorate.hosts.model.repeated_attempts import RepeatedWork, repeated_work
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
 
 if TYPE_CHECKING:
     from quorate.hosts.model.message import Sender
@@ -237,7 +237,7 @@ class AskRetries:
         is_guaranteed = options.get("delivery", "at_most_once") != "at_most_once"
         retry: Retry | None = options.get("retry") or (ALWAYS if is_guaranteed else None)
         sent = self._interceptor.ask_options(target, method, args, kwargs, options)
-        if caller := repeated_work(options):
+        if caller := idempotent_attempt(options):
             sent = caller.begin_ask(target, method, args, kwargs, sent)
         sent = self.named(sent) if retry else _sent_options(sent)
         if type(work := call_context.get()) is BackgroundWork:
@@ -301,7 +301,7 @@ class AskRetries:
         return sent
 
     async def _repeat(
-        self, call: AskRetry, answer: Callable[[], Awaitable[Any]], caller: RepeatedWork | None
+        self, call: AskRetry, answer: Callable[[], Awaitable[Any]], caller: IdempotentAttempt | None
     ) -> None:
         try:
             if caller and call.sent is None:

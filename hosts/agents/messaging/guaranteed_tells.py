@@ -50,7 +50,7 @@ from quorate.hosts.agents.messaging.proxy_types import (
     split_type_info,
 )
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
-from quorate.hosts.agents.state.buffer import Outgoing, TurnBuffer
+from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 from quorate.hosts.model import envelope as wire
 from quorate.hosts.model.durable_message import (
     RETRY,
@@ -279,7 +279,7 @@ class GuaranteedSender:
     def _add(
         self, buffer: TurnBuffer, key: str, message: DurableMessage, on_stored: Callable[[], None]
     ) -> None:
-        tell, size_bytes = Outgoing(key, on_stored), len(message.body)
+        tell, size_bytes = OutboxEntry(key, on_stored), len(message.body)
         is_current = self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
         if is_current and (size_bytes > INLINE_BYTES_MAX or buffer.must_upload(size_bytes)):
             tell.prepare = partial(self._upload, key, message)

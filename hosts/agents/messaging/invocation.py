@@ -15,7 +15,7 @@ from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failov
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
 from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.repeated_attempts import RepeatedWork, repeated_work
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls
@@ -94,11 +94,11 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
 
     def _ask(self, args: Args) -> Awaitable[Any]:
         options = self._to.options
-        if (work := repeated_work(options)) is not None:
+        if (work := idempotent_attempt(options)) is not None:
             return self._ask_in_attempt(work, args)
         return self._resend(args, options)
 
-    async def _ask_in_attempt(self, work: RepeatedWork, args: Args) -> Any:
+    async def _ask_in_attempt(self, work: IdempotentAttempt, args: Args) -> Any:
         calls, name, method, _ = to = self._to
         options, recorded = calls.interceptor.body_ask(work, to, args, self._kwargs)
         if recorded is not None:
@@ -164,7 +164,7 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
         if self._started is None:
             stream = self._running
             if stream is None:
-                if work := repeated_work():
+                if work := idempotent_attempt():
                     await work.wait_stored()
                 stream = self._running = self._open()
             assert isinstance(stream, Stream)

@@ -29,8 +29,8 @@ from quorate.hosts.agents.runs.rows import READ, WRITES_AT_ONCE, StepRow
 from quorate.hosts.model.argument_checksum import checksum
 from quorate.hosts.model.repeated_attempts import (
     Effect,
+    IdempotentAttempt,
     Options,
-    RepeatedWork,
     arguments_digest,
     handle_of,
     release_soon,
@@ -46,7 +46,7 @@ READS_BYTES_MAX: Final = 8 << 20
 READ_ROW_BYTES: Final = 200
 
 
-class BodyCalls(RepeatedWork):
+class BodyCalls(IdempotentAttempt):
     """One execution of a body."""
 
     def __init__(
@@ -68,8 +68,8 @@ class BodyCalls(RepeatedWork):
         return self._retry_id
 
     def name(self, recipient: str, content: str) -> tuple[str, Link | None]:
-        """See `PlainCalls.name`."""
-        return self.scope.plain.name(_label(recipient), content_of(recipient, [content]))
+        """See `CallMatcher.name`."""
+        return self.scope.matcher.name(_label(recipient), content_of(recipient, [content]))
 
     def tell(self, recipient: str, content: str, store: Effect) -> None:
         name, link = self.name(recipient, content)
@@ -123,7 +123,7 @@ class BodyCalls(RepeatedWork):
     ) -> Awaitable[Any] | None:
         if not self.is_current() or not (where := _where(handle)):
             return None
-        name = READ + self.scope.plain.position(_label(f"{where} {key}"))
+        name = READ + self.scope.matcher.position(_label(f"{where} {key}"))
         return self._read(name, (where, key), read, missing)
 
     async def _read(

@@ -19,11 +19,11 @@ from quorate.core.background_calls import until_answered
 from quorate.core.codec import without_details
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import size_of
+from quorate.hosts.agents.runs.call_matcher import CallMatcher
 from quorate.hosts.agents.runs.child_links import Link, link_of
 from quorate.hosts.agents.runs.children import Child, Children, Tell, WaitingStep
 from quorate.hosts.agents.runs.concurrency_keys import holder_awaits
 from quorate.hosts.agents.runs.old_runs import made_call_without_row
-from quorate.hosts.agents.runs.plain_calls import PlainCalls
 from quorate.hosts.agents.runs.replay.interface import Outcome
 from quorate.hosts.agents.runs.replay.tasks import BlockedOn, digest
 from quorate.hosts.agents.runs.rows import LINK, RunRow, StepRow
@@ -285,7 +285,7 @@ class BodyScope:
         """The same for children."""
         self.moved_to: dict[str, str] = {}
         """`Link.moved_to` since the last `retry()`, by the name of the link."""
-        self.plain = PlainCalls(
+        self.matcher = CallMatcher(
             body.history, body.sequencer.scheduler, rows, run.retries, body.warn_of_arguments
         )
         self._taken: set[str] = set()
@@ -532,7 +532,7 @@ class BodyScope:
         step = StepCall(call, is_internal=True, is_implicit=is_implicit)
         result = await self._body.step(name, step)
         if is_implicit and (row := self.rows.get(name)):
-            self.plain.result_bytes += size_of(row.value)
+            self.matcher.result_bytes += size_of(row.value)
         return result
 
     async def start(self, name: str, child: Child) -> str:

@@ -68,7 +68,7 @@ class Link(NamedTuple):
     started: str = ""
     """The ID of the unrelated run that an ask has started."""
     place: list[Any] | None = None
-    """Only for a body's plain call: see `plain_calls.Place`."""
+    """Only for a body's plain call: see `call_matcher.HistoryPoint`."""
 
     def row(self) -> StepRow:
         """Return the link as a row of the journal."""

@@ -26,13 +26,13 @@ from quorate.core.errors import (
 )
 from quorate.core.tasks import shield, start_task
 from quorate.hosts.agents.reminders.retries import describe_error
+from quorate.hosts.agents.runs.call_matcher import last_reads
 from quorate.hosts.agents.runs.child_links import open_children
 from quorate.hosts.agents.runs.compensation import steps_to_undo, undo_steps
 from quorate.hosts.agents.runs.continue_as_new import start_next_generation
 from quorate.hosts.agents.runs.description import Position
 from quorate.hosts.agents.runs.executor import JournalChanged, LiveExecutor
 from quorate.hosts.agents.runs.output import EventChannel
-from quorate.hosts.agents.runs.plain_calls import last_reads
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import labels
 from quorate.hosts.agents.runs.replay.interface import Outcome

@@ -49,7 +49,11 @@ from quorate.hosts.model.durable import PROBE, manner_of
 from quorate.hosts.model.envelope import decode_call, encode_call
 from quorate.hosts.model.message import IMPLICIT, MIN_VERSION, OWNER, RECEIPT
 from quorate.hosts.model.names import check_durable, home_of
-from quorate.hosts.model.repeated_attempts import RepeatedWork, arguments_digest, repeated_work
+from quorate.hosts.model.repeated_attempts import (
+    IdempotentAttempt,
+    arguments_digest,
+    idempotent_attempt,
+)
 from quorate.hosts.model.signatures import PASS_THROUGH
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import check_id
@@ -138,7 +142,7 @@ def ask_options(agent: str, method: str, args: Args, kwargs: Named, options: Nam
 
 
 def body_ask(
-    work: RepeatedWork | None, to: To, args: Args, kwargs: Named
+    work: IdempotentAttempt | None, to: To, args: Args, kwargs: Named
 ) -> tuple[Named | None, RecordedAsk | None]:
     """Name a plain ask if a body makes it. Returns its options, or the ask that was sent."""
     given = to.options or {}
@@ -165,7 +169,7 @@ def ask_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> AskHandle |
     """
     is_once = durable or _is_exactly_once(to.options)
     if not is_once or not _needs_position_id(to.options):
-        options, recorded = body_ask(repeated_work(to.options), to, args, kwargs)
+        options, recorded = body_ask(idempotent_attempt(to.options), to, args, kwargs)
         if recorded is None and options is not to.options:
             return to.calls.ask(to.agent, to.method, args, kwargs, options)
         return recorded and recorded.start()
@@ -189,7 +193,7 @@ def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
     is_in_body = current_run.get() is not None
     is_once = _is_exactly_once(to.options) or (durable and is_in_body)
     if not (is_once and is_in_run()) or current_turn.get() is not None:
-        work = repeated_work(to.options)
+        work = idempotent_attempt(to.options)
         if work is None or work.leaves_to_turn() or home_of(to.agent) is not None:
             return False
         context = copy_context()
@@ -203,7 +207,7 @@ def tell_once(to: To, args: Args, kwargs: Named, *, durable: bool) -> bool:
     return children.own_loop.call(tell)  # a step may run in any thread
 
 
-def _store_tell(work: RepeatedWork, to: To, args: Args, kwargs: Named) -> None:
+def _store_tell(work: IdempotentAttempt, to: To, args: Args, kwargs: Named) -> None:
     if (method := to.calls.method_of(to.agent, to.method)) and method.signature:
         method.signature.check(args, kwargs)
     body, known = _checked_body(to, args, kwargs)

@@ -15,7 +15,7 @@ from quorate.hosts.agents.runs.child_links import Link
 from quorate.hosts.agents.state.deduplication import release_name
 from quorate.hosts.model.envelope import decode_call
 from quorate.hosts.model.message import HAS_EFFECT, IMPLICIT, OWNER
-from quorate.hosts.model.repeated_attempts import repeated_work
+from quorate.hosts.model.repeated_attempts import idempotent_attempt
 from quorate.hosts.model.signatures import read_answer
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class RecordedAsk:
         self._name, self._link, self._body, self._known = link.step, link, body, known
         self.is_stoppable = is_stoppable(self._options or {}, known)
         self._sent: AskHandle | None = None
-        self._scope, self._work = scope, repeated_work()
+        self._scope, self._work = scope, idempotent_attempt()
         self._is_implicit = OWNER in (self._options or ())
         self._is_only_copy = False
         self.future: asyncio.Future[Any] | None = None

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands
-from quorate.hosts.agents.runs.plain_calls import last_reads
+from quorate.hosts.agents.runs.call_matcher import last_reads
 from quorate.hosts.agents.runs.rows import (
     AGAIN,
     ENDING,

@@ -17,7 +17,7 @@ from quorate.core.typed.defaults import own_copy
 from quorate.hosts.agents.runs.call_scopes import current_step
 from quorate.hosts.agents.runs.output import GATHER_S, StepOutput
 from quorate.hosts.agents.runs.rows import PROGRESS, STEPS, StepRow, step_key
-from quorate.hosts.model.repeated_attempts import repeated_work
+from quorate.hosts.model.repeated_attempts import idempotent_attempt
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def save_progress(value: object) -> None:
     children, name, output = _attempt("quorate.save_progress()")
     data = encoded(value, "the progress of a step", VALUE_BYTES_MAX)
     row = StepRow(0, 0, 0, "", data, attempts=output.count)
-    if work := repeated_work():
+    if work := idempotent_attempt():
         work.continue_from(data)
     children.own_loop.call(partial(_save, children, name, row, output))
 
@@ -66,7 +66,7 @@ def saved_progress(default: Any = None, *, type: Any = object) -> Any:
     if (row := children.journal.steps.get(name)) is None:
         return own_copy(default)
     output.skip_to(row.attempts)
-    if work := repeated_work():
+    if work := idempotent_attempt():
         work.continue_from(row.value)
     return typed.read(codec.decode_marked(row.value), type, "the progress of a step")
 

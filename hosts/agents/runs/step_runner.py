@@ -54,7 +54,7 @@ from quorate.hosts.agents.state.reads import current_reads, out_of_reach
 from quorate.hosts.model.durable import answer_methods, request_id
 from quorate.hosts.model.envelope import error_parts, shortened_trace, writable
 from quorate.hosts.model.log_context import working
-from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.call_user_code import (
     Outcome,
@@ -379,7 +379,7 @@ class StepRunner:
         job.began_ms = job.began_ms or job.attempt_ms
         id_, voice = self._journal.request_id(name), StepOutput(self.pieces, name)
         reads = StepReads(self._activation, {})
-        attempt = RepeatedWork(self._journal.owner, id_)
+        attempt = IdempotentAttempt(self._journal.owner, id_)
         attempt.is_over = job.call.is_internal or not self._has_safe_defaults()
         tokens = (
             *(current_run.set(None), current_voice.set(voice.emit), request_id.set(id_)),
@@ -437,7 +437,7 @@ class StepRunner:
         return self._context.group.machine.command_version >= SAFE_DEFAULTS_VERSION
 
     async def _limited_and_traced(
-        self, job: RunningStep, id_: str, attempt: RepeatedWork, work: Coroutine[Any, Any, Any]
+        self, job: RunningStep, id_: str, attempt: IdempotentAttempt, work: Coroutine[Any, Any, Any]
     ) -> Any:
         name, timeout_s = job.name, job.call.timeout_s
         what, limit = f"step {name.partition('/')[0]}", asyncio.timeout(timeout_s)

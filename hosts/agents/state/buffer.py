@@ -227,7 +227,7 @@ Commit = Callable[["TurnBuffer", float, list[list[Any]]], Awaitable[TurnReceipt]
 
 
 @dataclass(eq=False, slots=True)
-class Outgoing:
+class OutboxEntry:
     """A tell or a job in a commit. `key` is that of its row."""
 
     key: str
@@ -281,7 +281,7 @@ class TurnBuffer:
         """Keys include the agent's prefix. None deletes the key."""
         self.rows: list[Row] = []
         """Internal rows that are written in the same strong commit as the agent's keys."""
-        self.outgoing: list[Outgoing] = []
+        self.outgoing: list[OutboxEntry] = []
         self.puts: dict[str, bytes | None] = {}
         self.stamps: dict[str, int] = {}
         """The stamps that were chosen early, for the puts whose version the turn has read."""

@@ -10,9 +10,9 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.agents.runs.private_runs import PrivateRuns
 from quorate.hosts.agents.runs.retention import PARTS
 from quorate.hosts.agents.runs.rows import RUNS
+from quorate.hosts.agents.runs.run_purger import RunPurger
 from quorate.hosts.agents.state.keys import NAMESPACE as STATE
 from quorate.hosts.ai import context_trimming, stream_errors
 from quorate.hosts.ai.conversation import Conversation, exchange
@@ -219,7 +219,7 @@ async def test_a_deleted_question_is_not_asked_again_under_its_id():
 
 
 def test_injected_bug_a_dead_chat_keeps_its_runs(monkeypatch):
-    monkeypatch.setattr(PrivateRuns, "on_beat", lambda _: None)
+    monkeypatch.setattr(RunPurger, "on_beat", lambda _: None)
     assert run_scenario(delete_secrets("stop")) == [0, 1, 2, 3]
 
 

@@ -2,7 +2,7 @@
 
 A replay may take another path, after a deploy or an unrecorded read. So a call gets a record with
 equal content, if the body has not left that record behind. It gets one with other content, as for a
-UUID or a time, only at the very same place: see `Place`.
+UUID or a time, only at the very same place: see `HistoryPoint`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ BYTES_MAX: Final = 64 << 20
 """The limits on the plain calls that a journal records, and on their results."""
 
 
-class Place(NamedTuple):
+class HistoryPoint(NamedTuple):
     """When a call was made. Its name says in which task, and after how many calls like it."""
 
     after_step: int
@@ -36,12 +36,12 @@ class Place(NamedTuple):
     is_clean_up: bool
 
 
-def _links(rows: Mapping[str, StepRow]) -> dict[str, tuple[Link, Place]]:
+def _links(rows: Mapping[str, StepRow]) -> dict[str, tuple[Link, HistoryPoint]]:
     links = (link_of(row) for name, row in rows.items() if name.startswith(LINK))
-    return {link.step: (link, Place(*link.place)) for link in links if link and link.place}
+    return {link.step: (link, HistoryPoint(*link.place)) for link in links if link and link.place}
 
 
-class PlainCalls:
+class CallMatcher:
     """The plain calls of one execution of a body."""
 
     def __init__(
@@ -72,7 +72,7 @@ class PlainCalls:
         """Return the name of the next call, and its link unless the journal cannot take it."""
         history, strand = self._history, self._scheduler.current
         is_clean_up = sys.exception() is not None or bool(strand and strand.cleans_up)
-        place = Place(history.after_step, history.position, history.code, is_clean_up)
+        place = HistoryPoint(history.after_step, history.position, history.code, is_clean_up)
         name = self.position(label)
         name = self._with_content(name, content, place) or self._at_place(name, place)
         self._taken.add(name)
@@ -84,7 +84,7 @@ class PlainCalls:
                 return name, None
         return name, Link(name, content, self._retries, place=list(place))
 
-    def _with_content(self, position: str, content: str, now: Place) -> str:
+    def _with_content(self, position: str, content: str, now: HistoryPoint) -> str:
         names = self._untaken.get(content, {})
         if position in names:
             return position
@@ -95,7 +95,7 @@ class PlainCalls:
                 return name
         return ""
 
-    def _at_place(self, name: str, now: Place) -> str:
+    def _at_place(self, name: str, now: HistoryPoint) -> str:
         while name in self._taken or name in self._links:
             if name not in self._taken:
                 link, then = self._links[name]

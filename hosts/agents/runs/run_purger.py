@@ -26,13 +26,13 @@ PRIVATE: Final = "quorate.runs.private"
 PAGE_ROWS: Final = 100
 
 
-async def make_private(group: Group, agent: AgentRecord) -> None:
+async def purge_runs_on_death(group: Group, agent: AgentRecord) -> None:
     """Have the runs of an agent deleted when it dies."""
     if group.machine.kv_get(key := f"{agent.name}*{agent.life}", PRIVATE) is None:
         await KV(group, PRIVATE).put(key, None)
 
 
-class PrivateRuns(LeaderTask):
+class RunPurger(LeaderTask):
     """The leader task that deletes those runs."""
 
     namespaces = (PRIVATE,)

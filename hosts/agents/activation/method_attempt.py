@@ -22,13 +22,13 @@ from quorate.core.fence import unfenced
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.machine import commands
 from quorate.hosts.model.message import OWNER
-from quorate.hosts.model.repeated_attempts import RepeatedWork, intercept
+from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
 
 
-class AskedMethod(RepeatedWork):
+class MethodAttempt(IdempotentAttempt):
     """One turn for an ask that has these options."""
 
     _has_cleaned_up = False
