@@ -164,6 +164,7 @@ class GuaranteedSender:
         self._context = context
         self._group = context.group
         self._directory = parts.directory
+        self._classes = parts.classes
         self._ask = ask
         self._router = router
         self._dead_letters = parts.dead_letters
@@ -180,7 +181,7 @@ class GuaranteedSender:
         self.stored: dict[tuple[str, str, int], tuple[str, int]] = {}
         """(sender, target, rank of a priority) -> the `BEHIND` of such messages, while a stored
         tell may be pending."""
-        self._starting: set[str] = set()
+        self._starting: dict[str, asyncio.Task[None]] = {}
         self._waiting = self._waiting_bytes = 0
         self._stopped = False
 
@@ -329,7 +330,11 @@ class GuaranteedSender:
     async def store(
         self, target: str, method: str, args: Args, kwargs: Named, options: Named
     ) -> None:
-        """Store the tell of a handler or a run together with its receipt, unless that exists."""
+        """Store the tell of a handler or a run together with its receipt, unless that exists.
+
+        Like the stored result of an ask, a receipt does not count for a later incarnation of the
+        agent, whose state lacks the effect. A tell that names `delivery` can outlast a stop.
+        """
         options, known = split_type_info(options, args, kwargs)
         if error := self._directory.class_error(target, known.kind):
             raise error
@@ -338,15 +343,33 @@ class GuaranteedSender:
         uploads = [await self._group.large.upload(body)] if len(body) > INLINE_BYTES_MAX else []
         sender = Sender(self._context.host_id)
         data = self.stored_form(sender, method, (*uploads, body)[0], options, known).encode()
-        writes = [
-            commands.put(key, codec.dumps([0, data]), ns=AGENT_MESSAGES),
-            commands.put(receipt, codec.encode_value([options[OWNER]]), ns=RECEIPTS),
-        ]
-        command = commands.txn([commands.compare(receipt, "exists", "=", False, RECEIPTS)], writes)
+        life, earlier = self._life_of(target), self._group.machine.kv_get(receipt, RECEIPTS)
+        is_new = commands.compare(receipt, "exists", "=", False, RECEIPTS)
+        if earlier and "delivery" not in options and 0 < _recipient_life(earlier.value) < life:
+            is_new = commands.compare(receipt, "mod", "=", earlier.mod_revision, RECEIPTS)
+        put = commands.put(key, codec.dumps([0, data]), ns=AGENT_MESSAGES)
+        command = commands.txn([is_new], [put, _put_receipt(options, life)])
         command = commands.with_uploads(uploads, command) if uploads else command
         _, _, answer = await self._group.propose(command, len(data) + MESSAGE_BYTES, None)
         if results.raise_for(answer, f"a tell to agent {target!r}")[1]:
             self._on_stored(("", target, rank_in(options)), key, known.starts)
+            has_changed = target in self._starting or self._life_of(target) != life
+            if has_changed and not (self._stopped or precedes_stop(self._group.machine, key)):
+                Context().run(self._tasks.spawn, self._update_receipt(target, options))
+
+    def _life_of(self, target: str) -> int:
+        """Return an agent's incarnation, or 0 if it has none or its state may outlast a stop."""
+        record = self._directory.peek(target)
+        known = record and self._classes.get(record.kind)
+        return record.life if record and known and not known.cls.keep_state else 0
+
+    async def _update_receipt(self, target: str, options: Named) -> None:
+        """Name the incarnation that was started for a tell, or while it was being stored."""
+        if starting := self._starting.get(target):
+            await asyncio.wait([starting])
+        with suppress(QuorateError):
+            command = _put_receipt(options, self._life_of(target))
+            await self._group.propose(command, MESSAGE_BYTES, None)
 
     async def _upload(self, key: str, message: DurableMessage, buffer: TurnBuffer) -> None:
         reference = await self._group.large.upload(message.body)
@@ -360,9 +383,9 @@ class GuaranteedSender:
         may_start = starts and not self._stopped and target not in self._starting
         is_missing = may_start and self._directory.lookup(target) is None
         if starts and is_missing and not precedes_stop(self._group.machine, key):
-            self._starting.add(target)
             task = Context().run(self._tasks.spawn, start_recipient(self._context, starts))
-            task.add_done_callback(lambda _: self._starting.remove(target))
+            self._starting[target] = task
+            task.add_done_callback(lambda _: self._starting.pop(target))
 
     def _reserve(self, line: str, size_bytes: int) -> bool:
         """Take room in a stored queue, or return False. It is scanned only when it may be full."""
@@ -533,6 +556,18 @@ class GuaranteedSender:
 
     def statistics(self) -> dict[str, object]:
         return {"unacknowledged": self._waiting}
+
+
+def _put_receipt(options: Named, life: int) -> commands.Command:
+    return commands.put(options[RECEIPT], codec.encode_value([options[OWNER], life]), ns=RECEIPTS)
+
+
+def _recipient_life(receipt: bytes) -> int:
+    match codec.decode_value(receipt):
+        case [_, int(life)]:
+            return life
+        case _:
+            return 0
 
 
 def _must_wait(turn: Turn, loop: asyncio.AbstractEventLoop) -> bool:

@@ -333,7 +333,7 @@ async def start_by_another_host():
         sender.agents.get(Receiver, "receiver", args={"size": 3}, owner=sender).tell.add(1)
 
     async with started(3, has_receiver=False) as cluster:
-        cluster.hosts["a"].runtime.agents.parts.calls.guaranteed._starting.add("receiver")
+        cluster.hosts["a"].runtime.agents.parts.calls.guaranteed._starting["receiver"] = None
         await turn(cluster, act, settle_s=0)
         await cluster.kill("a")
         await sleep(40)
