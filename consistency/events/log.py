@@ -22,6 +22,7 @@ from quorate.core.acting_instance import refuse_if_replaced
 from quorate.core.background_calls import resends_refusals
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.group import fingerprints
+from quorate.core.group.fingerprints import read_listing
 from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 from quorate.core.pagination import ALL_ROWS, PageBudget, check_limit, too_long
@@ -336,19 +337,23 @@ class EventLog:
         """
         check_limit(limit, READ_EVENTS_MAX)
         how = self._how(level, session, timeout)
-        start = await (self._start(from_, how) if after is None else self._after(after, how))
-        target = await self._target(to, how)
-        found, budget = list[Event](), PageBudget(ALL_ROWS)
-        async with aclosing(self._reading.walk(start, target, how)) as walk:
-            async for event, counts in walk:
-                self._saw(event)
-                if counts:
-                    if limit is None and not budget.take(event):
-                        raise too_long(_READ, "`async for` over watch()")
-                    found.append(event)
-                if len(found) == limit:
-                    break
-        return found
+
+        async def fetch() -> list[Event]:
+            start = await (self._start(from_, how) if after is None else self._after(after, how))
+            target = await self._target(to, how)
+            found, budget = list[Event](), PageBudget(ALL_ROWS)
+            async with aclosing(self._reading.walk(start, target, how)) as walk:
+                async for event, counts in walk:
+                    self._saw(event)
+                    if counts:
+                        if limit is None and not budget.take(event):
+                            raise too_long(_READ, "`async for` over watch()")
+                        found.append(event)
+                    if len(found) == limit:
+                        break
+            return found
+
+        return await read_listing(self, (from_, to, after, limit), fetch)
 
     async def version(
         self, *, level: ReadLevel | None = None, session: Any = None, timeout: float | None = None
@@ -369,12 +374,16 @@ class EventLog:
             Unavailable: The read level could not be satisfied before the deadline.
         """
         how = self._how(level, session, timeout)
-        if how.is_numbered and (level or self._level):
-            await self._storage.wait_for_strong(timeout)
-            return self._strong.length()
-        version = await self._reading.before_stamp(1 << 63, how)
-        is_count = how.is_numbered and version.keys() <= {STRONG}
-        return version.get(STRONG, 0) if is_count else version
+
+        async def fetch() -> int | Version:
+            if how.is_numbered and (level or self._level):
+                await self._storage.wait_for_strong(timeout)
+                return self._strong.length()
+            version = await self._reading.before_stamp(1 << 63, how)
+            is_count = how.is_numbered and version.keys() <= {STRONG}
+            return version.get(STRONG, 0) if is_count else version
+
+        return await read_listing(self, "version", fetch)
 
     @staticmethod
     def version_of(events: list[Event], before: Mapping[str, int] | None = None) -> Version:

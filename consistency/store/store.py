@@ -48,7 +48,7 @@ from quorate.core.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.background_calls import call_context, resend, resends_refusals
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
 from quorate.core.fence import fenced_by, write_in_flight
-from quorate.core.group.fingerprints import current_attempt
+from quorate.core.group.fingerprints import current_attempt, read_listing
 from quorate.core.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
@@ -553,7 +553,8 @@ class Store(PublicApi, TypedKeys, Generic[V]):
         """
 
         async def read(at: str, size: int) -> Page[str]:
-            keys = await self._keys_behind(prefix, at, size, timeout)
+            fetch = partial(self._keys_behind, prefix, at, size, timeout)
+            keys = await read_listing(self, (prefix, at, size), fetch)
             if size == ALL_ROWS and cut(keys, size)[1]:
                 raise too_long("Store.keys")
             return Page(keys, following(keys, size, str))

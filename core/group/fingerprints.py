@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from hashlib import blake2b
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
 from quorate.core import codec
@@ -22,6 +22,7 @@ from quorate.core.errors import UsageError
 from quorate.core.machine import ops
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
 
+R = TypeVar("R")
 FINGERPRINT: Final = "r"
 """The key of a fingerprint in the carried context of a job or a run."""
 CALLER: Final = "w"
@@ -65,8 +66,22 @@ class Attempt:
         """Take over a `read` of `kv` or a store, which returns `missing` for a missing key."""
         return None
 
+    def intercept_listing(
+        self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]
+    ) -> Awaitable[R]:
+        """See `read_listing`."""
+        return read()
+
 
 current_attempt: Final = ContextVar[Attempt | None]("quorate_attempt", default=None)
+
+
+def read_listing(
+    handle: object, arguments: object, read: Callable[[], Awaitable[R]]
+) -> Awaitable[R]:
+    """Read several keys or events. A run's body may loop over them, so it records the result."""
+    attempt = current_attempt.get()
+    return read() if attempt is None else attempt.intercept_listing(handle, arguments, read)
 
 
 def caller() -> bytes:

@@ -17,7 +17,12 @@ from quorate.core.errors import UsageError, WrongType
 from quorate.core.fence import write_in_flight
 from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
-from quorate.core.group.fingerprints import current_attempt, intent_of
+from quorate.core.group.fingerprints import (
+    current_attempt,
+    first_write_wins,
+    intent_of,
+    read_listing,
+)
 from quorate.core.group.id_sequences import Numbers
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.kv_results import (
@@ -692,10 +697,15 @@ class KV:
         """
         typed.check_type(type)
         group, args = self._group, (distinct(keys), self._ns)
-        first_read = await group.read(level, timeout, Machine.kv_many, *args)
-        _, rows = await group.large.current(
-            first_read, large_values.all_fitting, timeout, Machine.kv_many, *args
-        )
+
+        async def fetch() -> list[KvRecord]:
+            first_read = await group.read(level, timeout, Machine.kv_many, *args)
+            _, rows = await group.large.current(
+                first_read, large_values.all_fitting, timeout, Machine.kv_many, *args
+            )
+            return list(rows)
+
+        rows = await read_listing(self, args, fetch)
         values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
         if type is UNTYPED:
             return values
@@ -732,10 +742,13 @@ class KV:
             Unavailable: The cluster did not answer in time.
         """
 
-        async def read(after: str, size: int) -> Page[Record]:
+        def read(after: str, size: int) -> Awaitable[Page[Record]]:
             check_limit(limit, RANGE_KEYS_MAX)
             check_text(prefix, "a prefix")
             check_text(after)
+            return read_listing(self, (prefix, after, size, reverse), lambda: fetch(after, size))
+
+        async def fetch(after: str, size: int) -> Page[Record]:
             query = Machine.kv_page_reverse if reverse else Machine.kv_page
             args = (prefix, after, self._ns, size)
             page = await self._group.read(level, timeout, query, *args)
@@ -790,10 +803,15 @@ class KV:
         Raises:
             Unavailable: The cluster did not answer in time.
         """
+
+        async def read(after: str, limit: int) -> Page[Record]:
+            with first_write_wins():  # outside a body's attempt, which would record the listing
+                return await self.range(prefix, after=after, limit=limit, timeout=timeout)
+
         return await follow(
             self._group,
             prefix,
-            lambda after, limit: self.range(prefix, after=after, limit=limit, timeout=timeout),
+            read,
             lambda cursor: self.watch(prefix, after=cursor),
             typed.check_type(type),
         )

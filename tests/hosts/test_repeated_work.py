@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import Counter
 from contextlib import asynccontextmanager, suppress
+from contextvars import Context
 
 import pytest
 
@@ -469,12 +470,13 @@ def test_that_test_finds_an_ask_that_is_not_repeated(monkeypatch):
 
 async def replay(host, body):
     """Let a run replay at its `receive("go on")`, and finish."""
-    run = await start(host, body)
+    run = HERE["run"] = await start(host, body)
     await pause(2)
     await host.agents.move("flow", "b")
     await run.send("go on")
-    await asyncio.wait_for(run, 30)
+    result = await asyncio.wait_for(run, 30)
     await pause(1)
+    return result
 
 
 @pytest.mark.parametrize("read", ["kv", "store", "unrecorded"])
@@ -564,3 +566,132 @@ async def test_a_retried_body_reads_afresh_after_its_last_step():
         await wallet.add("funds")
         await run.retry()
         assert await run == [0, 1] and await wallet.read("audit") == 1
+
+
+async def listed(host, source):
+    """Return the names of the orders."""
+    match source:
+        case "kv":
+            return [row.key async for row in host.kv.range("order", limit=2)]
+        case "get_many":
+            return list(await host.kv.get_many(f"order {number}" for number in range(5)))
+        case "store":
+            return await host.store("s").keys("order")
+        case _:
+            return [event.value for event in await host.store("s").events("log").read()]
+
+
+async def add_order(host, number):
+    await host.kv.put(key := f"order {number}", 1)
+    await host.store("s").put(key, 1)
+    await host.store("s").events("log").append(key)
+
+
+@pytest.mark.parametrize("source", ["kv", "get_many", "store", "log"])
+async def test_a_body_that_loops_over_a_changing_listing_loses_no_call(source):
+    async with cluster_of(2) as (cluster, host):
+        results = []
+
+        async def body(agent):
+            here, wallet = cluster.hosts[agent.host_id], agent.agents.get(Wallet, "wallet")
+            for key in await listed(here, source):
+                await wallet.add(key)
+                results.append((key, await wallet.add("total")))
+                await here.kv.delete(key)
+                await here.store("s").delete(key)
+            await wallet.add("end")
+            await add_order(here, 4)
+            await quorate.receive("go on")
+            return await listed(here, source)
+
+        for number in range(3):
+            await add_order(host, number)
+        assert (await replay(host, body))[-1] == "order 4", "a later listing is read afresh"
+        assert results == [("order 0", 1), ("order 1", 2), ("order 2", 3)] * 2
+        wallet = host.agents.get(Wallet, "wallet")
+        assert [await wallet.read(key) for key in ("total", "end", "order 4")] == [3, 1, 0]
+
+
+async def test_a_retried_body_lists_afresh_and_no_listing_is_too_large(monkeypatch):
+    monkeypatch.setattr("quorate.hosts.agents.runs.body_calls.LISTING_BYTES_MAX", 3 << 20)
+    async with cluster_of(2) as (cluster, host):
+
+        async def body(agent):
+            kv = cluster.hosts[agent.host_id].kv
+            sizes = [len((await kv.range(key))[0].value) >> 20 for key in ("large", "too large")]
+            await quorate.receive("go on")
+            return sizes, 1 // len(await kv.range("order"))
+
+        await host.kv.put("large", "x" * (2 << 20))
+        await host.kv.put("too large", "x" * (4 << 20))
+        with pytest.raises(ZeroDivisionError):
+            await replay(host, body)
+        await add_order(host, 0)
+        await HERE["run"].retry()
+        assert await HERE["run"] == [[2, 4], 1]
+
+
+class Vault(Wallet):
+    keep_state = True
+
+
+@pytest.mark.parametrize("cls", [Wallet, Vault])
+@pytest.mark.parametrize("is_started_by_tell", [False, True])
+async def test_a_retried_tell_takes_effect_once_in_an_agent_that_was_restarted(
+    cls, is_started_by_tell
+):
+    async with cluster_of() as (_, host):
+        wallet, counts = host.agents.get(cls, "wallet"), []
+
+        async def handle(_):
+            if counts or not is_started_by_tell:
+                await wallet.read("tell")
+            wallet.tell.add("tell")
+            await pause(1)
+            counts.append(await wallet.read("tell"))
+            if len(counts) == 2:
+                await host.agents.stop("wallet")
+            if len(counts) < 4:
+                raise ConnectionError("the ledger is down")
+
+        worker = asyncio.create_task(host.queue("work", retry=4).work(handle))
+        await (await host.queue("work").put(None))
+        worker.cancel()
+        assert counts == [1] * 4
+
+
+async def test_a_retried_tell_does_not_start_an_agent_that_has_stopped():
+    async with cluster_of() as (_, host):
+
+        async def handler(attempt):
+            host.agents.get(Wallet, "wallet").tell.read("tell")
+            await pause(1)
+            if not attempt:
+                await host.agents.stop("wallet")
+
+        await handle_twice(host, handler)
+        assert TURNS["tell"] == 1 and not host.agents.list()
+
+
+async def test_a_task_belongs_to_its_failed_attempt_unless_it_has_its_own_context():
+    async with cluster_of() as (_, host):
+        tasks = []
+
+        async def add_later(key):
+            await pause(10)
+            await host.agents.get(Wallet, "wallet").add(key)
+
+        async def check():
+            if len(tasks) < 3:
+                raise ConnectionError("the ledger is down")
+
+        async def handle(_):
+            tasks.append(asyncio.create_task(add_later("independent"), context=Context()))
+            await asyncio.gather(add_later("paid"), check())
+
+        worker = asyncio.create_task(host.queue("work", retry=3).work(handle))
+        await (await host.queue("work").put(None))
+        await asyncio.gather(*tasks)
+        worker.cancel()
+        wallet = host.agents.get(Wallet, "wallet")
+        assert [await wallet.read("paid"), await wallet.read("independent")] == [1, 3]

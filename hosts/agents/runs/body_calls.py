@@ -5,8 +5,9 @@ cannot take a call that an earlier execution has passed without a record, as bef
 deploy, nor one beyond its limits. Such a call is sent again in each replay, like that of a retried
 step, and takes effect once under its ID.
 
-A read of `kv` or a store is recorded only before the body writes its key. Otherwise a replay would
-see that write too early, and take another path.
+A listing is recorded like an ask without effect, because a loop over other rows would match its
+calls with the wrong records. A read of one key is recorded only before the body writes that key.
+Otherwise a replay would see that write too early, and take another path.
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from itertools import starmap
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from quorate.core import codec
 from quorate.core.errors import UsageError
@@ -42,6 +44,8 @@ from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
 
+R = TypeVar("R")
+LISTING_BYTES_MAX: Final = 30 << 20
 READS_BYTES_MAX: Final = 8 << 20
 READ_ROW_BYTES: Final = 200
 
@@ -117,6 +121,30 @@ class BodyCalls(IdempotentAttempt):
             return await write(id_)
 
         return self.once(self._group, f"{verb} {where} {key}".rstrip(), content, effect)
+
+    async def intercept_listing(
+        self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]
+    ) -> R:
+        if not self.is_current() or not (where := _where(handle)):
+            return await read()
+        name, link = self.name(f"list {where}", repr(arguments))
+        if link is None:
+            return await read()
+        fresh: list[R] = []
+
+        async def call(step: StepScope) -> bytes:
+            self.scope.link_soon(name, link)
+            step.note_read()
+            fresh.append(await read())
+            with suppress(UsageError):  # what the journal cannot take must not fail the run
+                data = codec.encode_value(pack(fresh[-1]))
+                return data if len(data) <= LISTING_BYTES_MAX else b""
+            return b""
+
+        data = unmarked(await self.scope.record(name, call, is_implicit=True))
+        if fresh:
+            return fresh[-1]
+        return unpack(codec.decode_value(data)) if data else await read()
 
     def intercept_read(
         self, handle: object, key: str, read: Callable[[], Awaitable[Any]], missing: object
