@@ -19,7 +19,6 @@ from quorate.core.group import large_values, shared_updates
 from quorate.core.group import txn as dsl
 from quorate.core.group.fingerprints import (
     current_attempt,
-    first_write_wins,
     intent_of,
     read_listing,
 )
@@ -803,15 +802,10 @@ class KV:
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-
-        async def read(after: str, limit: int) -> Page[Record]:
-            with first_write_wins():  # outside a body's attempt, which would record the listing
-                return await self.range(prefix, after=after, limit=limit, timeout=timeout)
-
         return await follow(
             self._group,
             prefix,
-            read,
+            lambda after, limit: self.range(prefix, after=after, limit=limit, timeout=timeout),
             lambda cursor: self.watch(prefix, after=cursor),
             typed.check_type(type),
         )

@@ -26,6 +26,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.group.fingerprints import Attempt, attempting
 from quorate.core.group.large_values import Collected
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, as_type
@@ -67,7 +68,8 @@ class _Keeper:
         after, limit, group_changes = "", PAGE_KEYS, self._transport.group_changes
         while after is not None:
             try:
-                pages.append(await self._read(after, limit))
+                with attempting(Attempt()):  # in a run's body, a replay would get old pages
+                    pages.append(await self._read(after, limit))
                 after = pages[-1].after
             except LimitExceeded:  # too large for one response to a client
                 if limit == 1:

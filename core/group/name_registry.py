@@ -11,6 +11,7 @@ from weakref import WeakValueDictionary
 
 from quorate.core import codec
 from quorate.core.errors import NotFound, UsageError
+from quorate.core.group.fingerprints import read_listing
 from quorate.core.group.kv import Level
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.mirror import Followed, follow
@@ -377,8 +378,9 @@ class Registry:
             check_limit(limit, LIST_NAMES_MAX)
             for text in (prefix, after, "" if pattern is None else pattern):
                 check_text(text, "a part of a name")
-            rows, more, revision = await self._group.read(
-                level, timeout, Machine.names_page, prefix, pattern, after, size
+            args = (prefix, pattern, after, size)
+            rows, more, revision = await read_listing(
+                self, args, lambda: self._group.read(level, timeout, Machine.names_page, *args)
             )
             return Page(map(name_of, rows), rows[-1].name if more else None, revision + 1)
 

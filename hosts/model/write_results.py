@@ -1,4 +1,4 @@
-"""Converts the results of writes and publishes to plain values and back, so they can be stored."""
+"""Converts the results of writes, publishes and listings to storable values and back."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from quorate.consistency.store import receipts
 from quorate.consistency.store.receipts import IssuedToken
 from quorate.core.errors import Unavailable
 from quorate.core.group import kv_results
-from quorate.core.machine.records import KvRecord
+from quorate.core.machine.records import KvRecord, Registration
 from quorate.core.pagination import Page
 
 KINDS: Final[tuple[Any, ...]] = (
     *(None, list, tuple, Page, kv_results.Receipt, kv_results.Deleted, kv_results.TxnResult),
     *(kv_results.Record, receipts.Receipt, receipts.NothingDeleted, receipts.Version),
-    *(IssuedToken, AppendReceipt, Event, KvRecord),
+    *(IssuedToken, AppendReceipt, Event, KvRecord, Registration),
 )
 """Their positions are stored. None stands for a plain value."""
 

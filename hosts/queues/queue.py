@@ -26,7 +26,13 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.fence import current_fence, refuse_if_lost, write_in_flight
-from quorate.core.group.fingerprints import FINGERPRINT, current_attempt, is_reused, reuse_error
+from quorate.core.group.fingerprints import (
+    FINGERPRINT,
+    current_attempt,
+    is_reused,
+    read_listing,
+    reuse_error,
+)
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
@@ -561,7 +567,8 @@ class Queue(Generic[V]):
 
         async def read(after: str, size: int) -> Page[Job[V]]:
             left_s = self._transport.seconds(None)
-            jobs, last = await self._jobs.page(left_s, self.name, status, after, size)
+            fetch = partial(self._jobs.page, left_s, self.name, status, after, size)
+            jobs, last = await read_listing(self, (status, after, size), fetch)
             return Page([Job(self._ref, view) for view in jobs], last)
 
         return Pages(read, after, limit, "Queue.list", shown=attrgetter("_view"))

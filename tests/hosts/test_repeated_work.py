@@ -575,6 +575,10 @@ async def listed(host, source):
             return [row.key async for row in host.kv.range("order", limit=2)]
         case "get_many":
             return list(await host.kv.get_many(f"order {number}" for number in range(5)))
+        case "registry":
+            return [row.name for row in await host.registry.list(prefix="order")]
+        case "queue":
+            return [job.id for job in await host.queue("orders").list()]
         case "store":
             return await host.store("s").keys("order")
         case _:
@@ -584,10 +588,12 @@ async def listed(host, source):
 async def add_order(host, number):
     await host.kv.put(key := f"order {number}", 1)
     await host.store("s").put(key, 1)
+    await host.queue("orders").put(1, request_id=key)
+    await host.registry.register(key, 1)
     await host.store("s").events("log").append(key)
 
 
-@pytest.mark.parametrize("source", ["kv", "get_many", "store", "log"])
+@pytest.mark.parametrize("source", ["kv", "get_many", "registry", "queue", "store", "log"])
 async def test_a_body_that_loops_over_a_changing_listing_loses_no_call(source):
     async with cluster_of(2) as (cluster, host):
         results = []
@@ -600,7 +606,7 @@ async def test_a_body_that_loops_over_a_changing_listing_loses_no_call(source):
                 await here.kv.delete(key)
                 await here.store("s").delete(key)
             await wallet.add("end")
-            await add_order(here, 4)
+            await quorate.step("order", lambda: add_order(host, 4))
             await quorate.receive("go on")
             return await listed(here, source)
 

@@ -27,6 +27,7 @@ from quorate.core.tasks import shield
 from quorate.core.typed.details import unmarked
 from quorate.hosts.agents.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
 from quorate.hosts.agents.runs.child_links import Link
+from quorate.hosts.agents.runs.replay.tasks import digest
 from quorate.hosts.agents.runs.rows import READ, WRITES_AT_ONCE, StepRow
 from quorate.hosts.model.argument_checksum import checksum
 from quorate.hosts.model.repeated_attempts import (
@@ -127,7 +128,8 @@ class BodyCalls(IdempotentAttempt):
     ) -> R:
         if not self.is_current() or not (where := _where(handle)):
             return await read()
-        name, link = self.name(f"list {where}", repr(arguments))
+        query = digest(f"{type(handle).__name__} {arguments!a}")  # no other query gets its record
+        name, link = self.name(f"list {query:015x} of {where}", "")
         if link is None:
             return await read()
         fresh: list[R] = []

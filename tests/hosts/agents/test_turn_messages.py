@@ -227,6 +227,17 @@ async def test_tells_and_jobs_that_exceed_a_commit_are_uploaded(monkeypatch):
         assert await jobs(cluster) == [bytes(10_000)] * 10
 
 
+async def test_a_turn_that_puts_too_many_jobs_is_refused_at_once_and_puts_none():
+    async def act(sender, _):
+        with pytest.raises(quorate.LimitExceeded, match=r"30000 .*at_most_once"):
+            await sender.agents.queue("jobs").put_many(range(31_000))
+        await sender.agents.queue("jobs").put("fits")
+
+    async with started() as cluster:
+        await turn(cluster, act)
+        assert await jobs(cluster) == ["fits"]
+
+
 async def stop_with_backlog():
     async def act(_, receiver):
         receiver.tell.loop()
