@@ -13,6 +13,7 @@ later version is in transit.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self
 
@@ -35,6 +36,7 @@ class _Counter(DotStore[Entry]):
 
     __slots__ = ()
     delta_bytes = 40
+    copied_dots_max = math.inf  # a stored counter changes in place while it has forks
 
     def operate(self, op: str, args: list[Any], actor: int, seq: int, stamp: int) -> Self:
         entries = self.dots.get(actor)

@@ -17,8 +17,6 @@ from quorate.consistency.versions.context import CausalContext, Spans, inside
 from quorate.core.codec import Malformed
 
 P = TypeVar("P")
-COPIED_DOTS_MAX = 16
-"""A fork copies this many dots of an actor, which is faster than an overlay."""
 
 
 class DotStore(Crdt, Generic[P]):
@@ -29,6 +27,8 @@ class DotStore(Crdt, Generic[P]):
     dots: dict[int, MutableMapping[int, P]]
     dot_heap_bytes: ClassVar[int] = 200
     """The memory of one dot with its index entries, as measured on CPython."""
+    copied_dots_max: ClassVar[float] = 16
+    """A fork copies this many dots of an actor, which is faster than an overlay."""
 
     def __init__(self, context: CausalContext | None = None) -> None:
         self.context = CausalContext() if context is None else context
@@ -37,7 +37,7 @@ class DotStore(Crdt, Generic[P]):
     def fork(self, context: CausalContext) -> Self:
         fork = type(self)(context)
         for actor, held in self.dots.items():
-            fork.dots[actor] = Overlay(held) if len(held) > COPIED_DOTS_MAX else dict(held)
+            fork.dots[actor] = Overlay(held) if len(held) > self.copied_dots_max else dict(held)
         return fork
 
     def heap_bytes(self) -> int:

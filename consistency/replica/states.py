@@ -158,7 +158,7 @@ class CrdtState:
         self.digest: int | None = None
         self.borrowers: tuple[object, ...] = ()
         """The holders of forks of `crdt`. A change must use `writable`, except that of a counter,
-        which is never forked."""
+        whose forks are whole copies."""
 
     def writable(self) -> Crdt:
         """Return the CRDT for a change. If forks read through to it, they keep the old one."""

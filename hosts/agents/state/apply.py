@@ -100,14 +100,15 @@ def apply(core: Keyspace, part: LocalPart, turn_key: str, deps: dict[int, int] |
     return replica.put(name, turn_key, part.mark.encode(), deps=deps)
 
 
-def as_redo(part: LocalPart, host: str, prefix: str) -> Redo:
+def as_redo(part: LocalPart, host: str, prefix: str, floors: list[int]) -> Redo:
     """Convert local updates to a redo entry, whose keys omit the prefix."""
     cut = len(prefix)
     return Redo(
         part.mark,
         host,
         [Put(key[cut:], value) for key, value in part.puts],
-        [EncodedDelta(key[cut:], delta.wire(), stamp) for key, delta, stamp in part.deltas],
+        [EncodedDelta(key[cut:], delta.brief(), stamp) for key, delta, stamp in part.deltas],
+        floors,
     )
 
 

@@ -123,11 +123,10 @@ class Draft:
         self._follows = False
         if self.copy is None:
             state = state if isinstance(state, CrdtState) else None
-            if state is None or state.kind in COUNTS:
-                # A counter's copy outlives `release`: a new one might count the commit twice.
-                self.copy = crdts.new(self.kind) if state is None else copied(state.crdt)
-            else:
-                self.copy = state.crdt.fork(state.crdt.context.copy())
+            stored = state and state.crdt
+            self.copy = stored.fork(stored.context.copy()) if stored else crdts.new(self.kind)
+            # A counter's copy outlives `release`: a new one might count the commit twice.
+            if state and state.kind not in COUNTS:
                 self._lender = state
                 state.borrowers += (self,)
             self.stamp = max(self.stamp, 0 if state is None else state.stamp)
@@ -180,11 +179,6 @@ def charge_bytes(args: list[Any]) -> int:
     if not args or (len(args) == 1 and type(args[0]) is int):
         return OP_BYTES
     return OP_BYTES + len(codec.encode_value(args))
-
-
-def copied(crdt: Crdt) -> Crdt:
-    """Return a copy of a CRDT."""
-    return crdts.decode(crdt.wire())
 
 
 def _check_room(crdt: Crdt, more: int) -> None:

@@ -54,7 +54,7 @@ async def plan_redo(
     plane, keys = progress.plane, progress.keys
     floor = progress.keyspace.floor
     floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
-    entry = as_redo(local, plane.host_id, keys.prefix)._replace(floors=floors)
+    entry = as_redo(local, plane.host_id, keys.prefix, floors)
     while (plan := _plan(progress, entry)) is None:
         if not plane.left(until):
             raise Overloaded(

@@ -14,7 +14,7 @@ from quorate.consistency.replica.states import BESIDE_LOGS, CrdtState
 from quorate.consistency.ring.placement import point
 from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded, UsageError
-from quorate.hosts.agents.state.buffer import Dots, Draft, copied
+from quorate.hosts.agents.state.buffer import Dots, Draft
 from quorate.hosts.agents.state.cleanup import is_left
 from quorate.hosts.agents.state.keys import STORE, Keys, Usage, base36, incarnation_of, scope_of
 from quorate.hosts.agents.state.markers import (
@@ -112,17 +112,17 @@ def test_a_draft_is_joined_twice_and_anywhere_as_once(kind: str) -> None:
             op, args = OPS[kind][0]
             crdt.operate(op, args, rng.choice((3, 5)), 10 * (number + 1), number + 1)
         base = CrdtState(crdt, 5)
-        elsewhere = copied(crdt)
+        elsewhere = crdts.decode(crdt.wire())
         draft = Draft(kind, Dots(actor_of(9), first_dot(4), lambda: 100))
         for op, args in OPS[kind][: rng.randint(1, 4)]:
             draft.add(op, args, base)
         shown = draft.draw(base)
         assert draft.delta is not None
-        for state in (copied(crdt), elsewhere):
+        for state in (crdts.decode(crdt.wire()), elsewhere):
             for _ in range(2):
                 state.merge(crdts.decode(draft.delta.wire()))
             assert state.value() == shown.value()
-        assert crdt.value() == copied(crdt).value(), "the state itself was not touched"
+        assert crdt.value() == crdts.decode(crdt.wire()).value(), "the state itself was not touched"
 
 
 def test_an_operation_that_cannot_be_done_leaves_the_draft_as_it_was() -> None:
