@@ -28,7 +28,7 @@ def one_of(what: str, value: Any, allowed: tuple[str, ...]) -> None:
 
 
 def rows(what: str, value: Any, items_max: int) -> None:
-    if not isinstance(value, list | tuple):
+    if not isinstance(value, (list, tuple)):
         raise UsageError(f"the {what} must be a list, not {type(value).__name__}")
     if len(value) > items_max:  # pyright: ignore[reportUnknownArgumentType]
         raise LimitExceeded(f"there are {len(value)} {what}, but the limit is {items_max}")  # pyright: ignore[reportUnknownArgumentType]

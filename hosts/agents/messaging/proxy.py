@@ -162,11 +162,8 @@ class AgentProxy(_Names):
     _detached = False
 
     def _method(self, method: str) -> Any:
-        calls, name, options = self._calls, self._name, self._asked(method)
-        to = To(calls, name, method, options)
-        ask = calls.ask
-        interceptor = calls.interceptor
-        cls, is_detached = self._cls, self._detached
+        to = To(self._calls, self._name, method, self._asked(method))
+        cls, is_detached, interceptor = self._cls, self._detached, self._calls.interceptor
 
         def either(*args: Any, **kwargs: Any) -> Invocation:
             if interceptor.is_in_run() and (known is None or known.durable is not None):
@@ -174,11 +171,12 @@ class AgentProxy(_Names):
             return Invocation(to, args, kwargs)
 
         async def call(*args: Any, **kwargs: Any) -> Any:  # faster than an `Invocation`
+            calls, name, method, options = to
             if options and "delivery" in options and interceptor.is_recorded_ask(options):
                 return await interceptor.ChildCall(to, args, kwargs, known, detached=False)
             if call_context.get() or current_attempt.get():
                 return await Invocation(to, args, kwargs)
-            message = ask(name, method, args, kwargs, options)
+            message = calls.ask(name, method, args, kwargs, options)
             future = message.future
             assert future is not None
             try:
@@ -191,7 +189,7 @@ class AgentProxy(_Names):
 
         async def another(*args: Any, **kwargs: Any) -> AgentProxy:
             unstarted = cls and cls._replace(starts=None)
-            return AgentProxy(calls, await either(*args, **kwargs), None, unstarted)
+            return AgentProxy(to.calls, await either(*args, **kwargs), None, unstarted)
 
         vars(either)[PROXY_METHOD] = True
         known = _declared(to, self._cls)

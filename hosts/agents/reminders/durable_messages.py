@@ -146,12 +146,11 @@ class DurableMessages(Deliveries):
                     self._spawn(self._tidy_messages(f"{name}*"), "give up the messages of an agent")
             self._follow_bindings(changes, AGENT_MESSAGES)
         for prefix, keys in groupby(message_keys, line_of):
-            name, arrived = target_of(prefix), sorted(keys)
-            record = self._binding(name)
+            record = self._binding(name := target_of(prefix))
             if record is None or not placed_here(record):
                 self._lines.pop(prefix, None)
                 continue
-            line = self._line(prefix)
+            line, arrived = self._line(prefix), sorted(keys)
             # A dead letter was retried, or a later tell was released early.
             if arrived[0] <= line.over:
                 line.over = ""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Final
 
 from quorate.hosts.agents.reminders.due_queue import Delivery
@@ -94,8 +95,7 @@ class FairQueue:
             now: The monotonic time.
             is_busy: Whether an agent runs its own code, and does not wait for the cluster.
         """
-        for name, since in list(self._slots.items()):
-            if now - since < SLOT_S:
-                return
+        held_long = takewhile(lambda slot: now - slot[1] >= SLOT_S, self._slots.items())
+        for name, since in list(held_long):
             if now - since >= SLOT_MAX_S or is_busy(name):
                 del self._slots[name]
