@@ -6,6 +6,7 @@ sender's queue in order. The parts are separated by `*`, which agent names canno
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core import codec
@@ -103,10 +104,13 @@ def waits(data: bytes) -> bool:
     return message is not None and not message.why
 
 
-def precedes_stop(machine: Machine, key: str) -> bool:
-    """Return whether a message's agent has stopped since the message was stored or retried."""
-    stop = machine.kv_get(target_of(key), STOPPED_AGENTS)
-    row = stop and machine.kv_get(key, AGENT_MESSAGES)
+def precedes_stop(machine: Machine, key: str, life: float = math.inf) -> bool:
+    """Return whether a message's agent has stopped since the message was stored or retried.
+
+    The `life` of the running agent saves a disk read for the messages that follow its start.
+    """
+    row = machine.kv_get(key, AGENT_MESSAGES)
+    stop = row and row.mod_revision < life and machine.kv_get(target_of(key), STOPPED_AGENTS)
     return bool(stop and row and row.mod_revision < stop.mod_revision)
 
 

@@ -60,6 +60,7 @@ from quorate.hosts.model.durable_message import (
     line_of,
     list_as_dead,
     precedes_stop,
+    retry_fields,
     target_of,
     waits,
 )
@@ -237,15 +238,18 @@ class GuaranteedSender:
         """Return a tell as the Raft group stores it. `body` can be a large value's reference."""
         is_default = "delivery" not in options
         may_start = known.starts and self._group.machine.command_version >= SAFE_DEFAULTS_VERSION
+        retry = options.get("retry") or (TURN_RETRY if is_default else RETRY)
+        tries, delay_ms, delay_max_ms, on = retry_fields(retry)
         return DurableMessage(
             *(self._group.time.now_ms(), sender.host, sender.name, sender.epoch, method, body),
-            level=options.get("consistency"),
+            *(options.get("consistency"), tries, delay_ms, delay_max_ms),
+            on=on,
             carried=tracing.capture(),
             min_version=options.get(MIN_VERSION, 0),
             options={name: options[name] for name in STORED_OPTIONS if name in options} or None,
             start=known.stored_start() if may_start and known.stored_start else b"",
             is_default=is_default,
-        ).retried(options.get("retry") or (TURN_RETRY if is_default else RETRY))
+        )
 
     def _with_commit(
         self,

@@ -367,13 +367,14 @@ class DurableMessages(Deliveries):
         if message is None:
             return  # handled by an earlier turn whose outcome was unknown
         buffer = activation.state.begin(turn)
-        if message.is_default and precedes_stop(self._group.machine, key):
+        if message.is_default and precedes_stop(self._group.machine, key, activation.record.life):
             self.give_up(delivery, AgentNotFound(STOPPED))
         if delivery.why_dead:
             buffer.add_row(DEAD, dead_key(message, key), activation.record.kind.encode())
             buffer.add_row(AGENT_MESSAGES, key, message._replace(why=delivery.why_dead).encode())
             return
-        message = message._replace(body=loaded(self._group.machine, message.body))
+        if (body := loaded(self._group.machine, message.body)) is not message.body:
+            message = message._replace(body=body)
         may_get_method = not message.is_default and message.method not in activation.cls.methods
         if hook := hook_of(key, message):
             await _call_hook(turn, agent, hook, message, delivery.failures)
