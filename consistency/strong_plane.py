@@ -324,8 +324,7 @@ class StrongPlane:
             )
         else:
             applied = await self._group.propose(command, size_bytes, timeout_s)
-        if self._catalog.successors or applied[0] > self._group.machine.applied_index:
-            await self._catalog.check_write(store, applied)
+        await self._catalog.check_write(store, applied)
         return applied
 
     def statistics(self) -> dict[str, object]:
