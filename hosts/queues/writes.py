@@ -47,7 +47,7 @@ def read_job(row: KvRecord) -> NewJob:
 
 
 def position_of(row: KvRecord) -> str:
-    """Return what orders a row of the outbox: its ID, unless the caller has chosen that."""
+    """Return the sort key of an outbox row. It is the job's ID, unless the caller chose that."""
     _, _, *position = codec.loads(read_stamped(row.value)[1] or b"")
     return position[0] if position else row.key.partition("*")[2]
 
