@@ -421,6 +421,10 @@ class Body:
         # always sets one.
         return seconds if skips_needless_timers(self._run) else max(seconds, TIMEOUT_MIN_S)
 
+    def recorded_delay(self, seconds: float, module: str) -> float:
+        """See `Sequencer.recorded_delay`."""
+        return self.sequencer.recorded_delay(seconds, module)
+
     def patched(self, name: str, caller: CodeType) -> bool:
         """See `quorate.patched`."""
         return self._patches.answer(check_name(name), caller, self.sequencer.marks)

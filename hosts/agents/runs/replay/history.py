@@ -200,6 +200,11 @@ class History:
                 return None  # other code may have given this timeout another place
         return True  # a deadline that had passed would have left a row before any work or result
 
+    def has_slept(self, place: int, path: list[int], sleep_id: int) -> bool:
+        """Return whether this call of `asyncio.sleep` set a timer in an earlier execution."""
+        row = self.unasked.get(self._row_at(place, path))
+        return row is not None and row.checksum == sleep_id
+
     def _was_clean_up(self, name: str, request: Request) -> bool:
         """Whether a `finally` block did the step for a failure that `retry()` has overcome."""
         row = self.unasked[name]

@@ -35,6 +35,10 @@ class Request(asyncio.Future[StepRow]):
     """The callback of an asyncio timer."""
     is_sleep = False
     """Whether that timer belongs to `asyncio.sleep`; if not, it is a timeout."""
+    sleep_id = 0
+    """See `Sequencer.recorded_delay`."""
+    has_rivals = False
+    """Whether it is a sleep that another task may cancel. A replay must know that it had time."""
     is_expired = False
     """Whether it is a timeout whose deadline had passed when it was set."""
     io_count = 0

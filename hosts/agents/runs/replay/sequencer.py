@@ -34,6 +34,12 @@ TIMEOUT_MIN_S: Final = 0.002
 """Durations are recorded in milliseconds, and zero means that the deadline had passed."""
 
 
+def _next_timer(strand: BodyTask) -> tuple[int, list[int]]:
+    """Return the place and the path that a task's next timer will have."""
+    place = strand.next_place(_wait_key("timer", "", last_step.get()))
+    return place, strand.lineage.path("timer ", peek=True)
+
+
 def _wait_key(kind: Kind, message: str, previous_step: str) -> str:
     """Return the text that identifies a wait within its task. Its digest is stored."""
     return f"{kind} {message} {previous_step}"
@@ -96,6 +102,8 @@ class Sequencer:
         """A timeout that must fire before the work that was asked for after it may start."""
         self._is_overdue = False
         """The next timer belongs to a `wait_for` whose deadline has passed by the clock."""
+        self._sleep_id = 0
+        """Identifies the latest call of `asyncio.sleep` among those of its task."""
         self._cancellation: Request | None = None
         self._stalled_at: float | None = None
         self._wake_timer = NO_TIMER
@@ -190,7 +198,7 @@ class Sequencer:
             io_order=scheduler.io_order if unordered else 0,
             cleanup=strand.cleans_up or sys.exception() is not None,
             seconds=request.seconds,
-            checksum=checksum(call.args) if call and call.args else 0,
+            checksum=checksum(call.args) if call and call.args else request.sleep_id,
             path=request.path if call else strand.lineage.path(f"{request.kind} {request.of}"),
             winners=strand.winners,
         )
@@ -209,20 +217,32 @@ class Sequencer:
 
     def recorded_timeout(self, seconds: float) -> float:
         """Return a timeout for `wait_for` that is positive if it was in the first execution."""
-        strand, before = self.scheduler.current, last_step.get()
-        if strand is None:
+        if (strand := self.scheduler.current) is None:
             return seconds
-        place = strand.next_place(_wait_key("timer", "", before))
-        path = strand.lineage.path("timer ", peek=True)
-        had_time = self._history.had_time_left(place, path, before)
+        had_time = self._history.had_time_left(*_next_timer(strand), last_step.get())
         has_time = seconds > 0 if had_time is None else had_time
         # asyncio creates the timer, so this cannot reach `_timer` as an argument.
         self._is_overdue = seconds <= 0
         return max(seconds, TIMEOUT_MIN_S) if has_time else 0.0
 
+    def recorded_delay(self, seconds: float, module: str) -> float:
+        """Return a delay for `asyncio.sleep` that is positive if it was in the first execution.
+
+        A sleep without time only yields, and leaves no row. So each call gets an ID, which shows
+        whose the next row is. The calls of a library may vary, and are counted by their `module`.
+        """
+        if (strand := self.scheduler.current) is None:
+            return seconds
+        self._sleep_id = strand.lineage.path(f"sleep {module}")[0]
+        if seconds <= 0 and self._history.has_slept(*_next_timer(strand), self._sleep_id):
+            return TIMEOUT_MIN_S
+        return seconds
+
     def _timer(self, seconds: float, is_sleep: bool, fire: Callable[[], object]) -> Request:
         request = self.request("timer", seconds=max(0.0, seconds))
         request.is_sleep, request.fire = is_sleep, fire
+        if is_sleep:
+            request.sleep_id, request.has_rivals = self._sleep_id, self.scheduler.task_count > 1
         request.is_expired = (seconds <= 0 or self._is_overdue) and not is_sleep
         if self._is_overdue and seconds <= 0:
             self._expired_waits.append(request)

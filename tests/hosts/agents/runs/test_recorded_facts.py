@@ -11,7 +11,7 @@ import pytest
 import quorate
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.journal import Journal
-from quorate.hosts.agents.runs.replay import wait_for
+from quorate.hosts.agents.runs.replay import stand_ins
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.rows import STEPS, step_key
@@ -167,7 +167,7 @@ async def test_no_step_starts_after_its_deadline(stage, /, limit, is_recorded):
 @pytest.mark.parametrize("is_shadowed", [True, False], ids=["correct", "injected bug"])
 @pytest.mark.parametrize("times_s", [(0, 5), (-1, 5), (5, 0), (5, -1)])
 def test_wait_for_starts_its_coroutine_only_if_it_did_at_first(times_s, is_shadowed, monkeypatch):
-    outcomes = []
+    outcomes, imported, code = [], asyncio.wait_for, asyncio.wait_for.__code__
 
     async def inner():
         await quorate.receive("go")
@@ -179,7 +179,7 @@ def test_wait_for_starts_its_coroutine_only_if_it_did_at_first(times_s, is_shado
     async def body(_):
         work = inner() if times_s[0] > 0 else quick()
         try:
-            outcomes.append(await asyncio.wait_for(work, times_s[bool(outcomes)]))
+            outcomes.append(await imported(work, timeout=times_s[bool(outcomes)]))
         except TimeoutError:
             outcomes.append("timed out")
         await step("next")
@@ -191,15 +191,96 @@ def test_wait_for_starts_its_coroutine_only_if_it_did_at_first(times_s, is_shado
         await pause(1)
         await stage.replay()
         assert (outcomes == outcomes[:1] * 2) == is_shadowed
-        assert asyncio.wait_for is asyncio.tasks.wait_for
+        assert (asyncio.wait_for.__code__, asyncio.wait_for.__kwdefaults__) == (code, None)
         if is_shadowed:
             await stage.run.send("close")
             await stage.run
             assert ["inner"] * (times_s[0] > 0) + ["next"] == EFFECTS
 
     if not is_shadowed:
-        monkeypatch.setattr(wait_for, "install", lambda: None)
+        monkeypatch.setattr(stand_ins, "_STAND_INS", ())
     play(scenario, 1)
+
+
+def test_wait_for_stands_in_until_the_last_host_has_left_its_body():
+    code = asyncio.wait_for.__code__
+    stand_ins.install("first")
+    stand_ins.install("second")
+    stand_ins.remove("first")
+    assert asyncio.wait_for.__code__ is not code
+    stand_ins.remove("second")
+    assert asyncio.wait_for.__code__ is code
+
+
+async def within_wait_for(work, seconds, wait_for=asyncio.wait_for):
+    await wait_for(work, seconds)
+
+
+async def within_timeout(work, seconds, timeout=asyncio.timeout):
+    async with timeout(seconds):
+        await work
+
+
+async def within_sleep(work, seconds, sleep=asyncio.sleep):
+    task, timer = asyncio.ensure_future(work), asyncio.ensure_future(sleep(seconds))
+    await asyncio.wait([task, timer], return_when=asyncio.FIRST_COMPLETED)
+    timer.cancel()
+    if not task.done():
+        task.cancel()
+        raise TimeoutError
+
+
+async def within_wait(work, seconds, wait=asyncio.wait):
+    _, pending = await wait([asyncio.ensure_future(work)], timeout=seconds)
+    for task in pending:
+        task.cancel()
+        raise TimeoutError
+
+
+async def within_as_completed(work, seconds, as_completed=asyncio.as_completed):
+    task = asyncio.ensure_future(work)
+    try:
+        await next(as_completed([task], timeout=seconds))
+    finally:
+        task.cancel()
+
+
+@pytest.mark.parametrize("times_s", [(5, -1), (0.9, 0), (-1, -3), (0.01, 5), (0.01, -1)])
+@pytest.mark.parametrize(
+    "within", [within_wait_for, within_timeout, within_sleep, within_wait, within_as_completed]
+)
+@pytest.mark.runner(1, run=play)
+async def test_a_limit_from_the_clock_keeps_its_branch_under_any_name(stage, /, within, times_s):
+    outcomes = []
+
+    async def body(_):
+        try:
+            await within(quorate.step("pay", pause, 0.2), times_s[bool(outcomes)])
+            outcomes.append("shipped")
+        except TimeoutError:
+            outcomes.append("expired")
+        await quorate.receive("close")
+        await step(outcomes[-1])
+
+    await stage.start(body, wait_s=3)
+    await stage.replay()
+    await stage.run.send("close")
+    await pause(10)
+    expected = "shipped" if times_s[0] > 0.2 else "expired"
+    assert (stage.run.status, outcomes, EFFECTS) == ("done", [expected] * 2, [expected])
+
+
+@pytest.mark.runner(1, run=play)
+async def test_a_yield_leaves_the_next_sleep_its_row(stage, /):
+    async def body(_):
+        await asyncio.sleep(0)
+        await asyncio.sleep(20)
+        await step("woke")
+
+    await stage.start(body, wait_s=15)
+    await stage.replay()
+    await pause(10)
+    assert EFFECTS == ["woke"]
 
 
 @pytest.mark.parametrize("times_s", [(0, 0), (0, 5), (5, 0), (5, -1)])
