@@ -1185,7 +1185,7 @@ class EventLog:
         level: ReadLevel | None = None,
         session: Any = None,
         name: str | None = None,
-        fold_version: int = 0,
+        fold_version: int | None = None,
         timeout: float | None = None,
     ) -> Any: ...
     def close(self) -> None: ...

@@ -5,9 +5,7 @@ The result always equals a fold of all events. A missing or unreadable snapshot 
 
 from __future__ import annotations
 
-import logging
 from contextlib import aclosing, suppress
-from functools import lru_cache
 from typing import Any
 
 from quorate.consistency.events import snapshot_policy
@@ -21,18 +19,6 @@ from quorate.consistency.events.snapshot_policy import (
 )
 from quorate.core import codec
 from quorate.core.errors import QuorateError, Unavailable, Unreadable
-
-log = logging.getLogger("quorate.stores")
-
-
-@lru_cache(maxsize=1024)
-def _warn_of_unnamed(fold: str) -> None:
-    """Warn once for each fold, because a program can have a log for each of its agents."""
-    log.warning(
-        "rebuild() reads the whole log each time, because the fold %s captures values and so "
-        "has no snapshots. Pass name=, with a name that differs whenever those values do.",
-        fold,
-    )
 
 
 class FoldRunner:
@@ -56,15 +42,13 @@ class FoldRunner:
         how: EventReadOptions,
         *,
         name: str | None,
-        fold_version: int,
+        fold_version: int | None,
     ) -> Any:
         """See `EventLog.rebuild`."""
         start = codec.encode_value(initial)
-        # Snapshots under "all" are from earlier releases and may hold an event ID twice.
-        view = STRONG if how.strong else "distinct"
-        fold_id = snapshot_policy.fold_id(fold, start, name=name, version=fold_version, view=view)
-        if fold_id is None:
-            _warn_of_unnamed(getattr(fold, "__qualname__", type(fold).__qualname__))
+        view, fold_id = STRONG if how.strong else "all", None
+        if name and fold_version is not None:
+            fold_id = snapshot_policy.fold_id(name, fold_version, view, start)
         kept = await self._snapshots(fold_id, how) if fold_id else []
         base = await self._best(kept, target, how)
         version: Version = {} if base is None else dict(base.version)

@@ -470,14 +470,13 @@ class EventLog:
         level: ReadLevel | None = None,
         session: Any = None,
         name: str | None = None,
-        fold_version: int = 0,
+        fold_version: int | None = None,
         timeout: float | None = None,
     ) -> Any:
         """Compute a state by folding the events in order.
 
-        The log saves snapshots of the state to speed up later rebuilds. They are keyed by `name`,
-        `fold_version`, `initial`, and the code of the fold and of the functions that it uses.
-        A state that cannot be stored is recomputed each time.
+        With both `name` and `fold_version`, the log saves snapshots of the state, so that later
+        rebuilds fold only the newer events. A state that cannot be stored is recomputed each time.
         Unreadable events are skipped and reported.
 
         Args:
@@ -486,10 +485,9 @@ class EventLog:
             at: The last position to include, as for `read`, or `"latest"`.
             level: The read level, as for `read`.
             session: The session to read in.
-            name: Identifies the fold's snapshots, and must differ if the values that it captures
-                do. Without it, only a plain function with no closure or defaults has snapshots,
-                and any other fold causes one warning.
-            fold_version: Increase it to ignore old snapshots when a library or other data changes.
+            name: Identifies the fold among those of this log.
+            fold_version: Identifies what the fold computes. Increase it whenever a change to its
+                code, or to anything that it uses, could change a result.
             timeout: Seconds to wait. Defaults to the host's `timeout_s`.
 
         Returns:

@@ -72,7 +72,7 @@ async def perform_step(state, operation, key, argument, level):
         case "events":
             return [event.value for event in await log.read()]
         case "rebuild":
-            return await log.rebuild(collect, [])
+            return await log.rebuild(collect, [], name="all", fold_version=1)
         case "claim" | "cas":
             try:
                 await state.cas(key, ["swapped"], version=argument)

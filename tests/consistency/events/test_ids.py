@@ -70,13 +70,14 @@ async def appended_apart(size, options):
                     await log.append("paid", event_id="x", consistency=consistency)
                     await log.append(host)
                     await pass_time(0.1)
-                await stores["b"].events(log.name, snapshot_every=1).rebuild(count, 0)
+                log = stores["b"].events(log.name, snapshot_every=1)
+                await log.rebuild(count, 0, name="count", fold_version=1)
             await rejoin(cluster)
             for host, case in product(stores, cases):
                 log, wanted = stores[host].events(str(case)), ["a", "b", "paid", "start"]
                 assert sorted(values(await log.read())) == wanted
                 assert sorted(values(await paged(log))) == wanted
-                assert await log.rebuild(count, 0) == 4
+                assert await log.rebuild(count, 0, name="count", fold_version=1) == 4
                 if host in watchers:
                     assert sorted(followed[host, case]) == wanted
         finally:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from contextlib import aclosing
-from functools import partial
 from typing import Any
 
 import pytest
@@ -18,7 +17,6 @@ from quorate.consistency.events.snapshot_policy import (
     SLOTS,
     Snapshot,
     Target,
-    fold_id,
     from_row,
     next_due,
     slot_for,
@@ -32,6 +30,7 @@ from tests.consistency.events.support import EMPTY, LogHosts, run_with_logs, tot
 
 pytestmark = pytest.mark.runner(run=run_with_logs)
 
+NAMED = {"name": "fold", "fold_version": 1}
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 
 
@@ -45,22 +44,22 @@ async def test_any_version_can_be_rebuilt(cluster: LogHosts, /) -> None:
         await a.append(number)
     await cluster.settle()
     for at in (47, 1, 13, 40, 0, 30):
-        state = await b.rebuild(total, EMPTY, at=at)
+        state = await b.rebuild(total, EMPTY, at=at, **NAMED)
         assert state["order"] == list(range(1, at + 1)), at
-    assert (await b.rebuild(total, EMPTY))["sum"] == sum(range(1, 48))
+    assert (await b.rebuild(total, EMPTY, **NAMED))["sum"] == sum(range(1, 48))
 
 
 async def test_a_second_rebuild_reads_only_what_is_new(cluster: LogHosts, /) -> None:
     a, b, _ = cluster.open(snapshot_every=10)
     for number in range(95):
         await a.append(number)
-    await a.rebuild(total, EMPTY)
+    await a.rebuild(total, EMPTY, **NAMED)
     assert folded(a) == 95
     for number in range(95, 100):
         await a.append(number)
-    assert (await a.rebuild(total, EMPTY))["order"] == list(range(100))
+    assert (await a.rebuild(total, EMPTY, **NAMED))["order"] == list(range(100))
     assert folded(a) == 100
-    assert (await b.rebuild(total, EMPTY))["order"] == list(range(100))
+    assert (await b.rebuild(total, EMPTY, **NAMED))["order"] == list(range(100))
     assert folded(b) == 5, "another host uses the snapshot too"
 
 
@@ -78,7 +77,7 @@ async def test_an_unreadable_event_is_skipped_reported_and_not_snapshotted(
     later = row.value.replace(b"\x05\xf6\xf6\xf6", b"\xd9\xea\x60\x01\xf6\xf6\xf6")
     await port.group.propose(commands.put(key, later, 0, "e:orders"), 100, None)
     rest = [number for number in range(1, 31) if number != 5]
-    assert (await b.rebuild(total, EMPTY))["order"] == rest
+    assert (await b.rebuild(total, EMPTY, **NAMED))["order"] == rest
     assert "event 5 of strand 'strong' is unreadable" in port.problems[0]
     assert port.snapshot_keys == [], "a later version will read it"
     events = await b.read(from_=4, to=6)
@@ -103,52 +102,31 @@ async def test_a_late_event_is_folded_in_its_place(cluster: LogHosts, /) -> None
     for number in range(10, 30):
         cluster.pass_ms(10)
         await a.append(number)
-    before = await a.rebuild(total, EMPTY)
+    before = await a.rebuild(total, EMPTY, **NAMED)
     assert before["order"] == list(range(30))
     cluster.heal()
-    after = await a.rebuild(total, EMPTY)
+    after = await a.rebuild(total, EMPTY, **NAMED)
     assert after["order"] == [*range(10), 1000, *range(10, 30)]
     stamp = (await a.read())[-1].stamp
-    assert (await a.rebuild(total, EMPTY, at=stamp))["order"] == after["order"]
+    assert (await a.rebuild(total, EMPTY, at=stamp, **NAMED))["order"] == after["order"]
 
 
-async def test_folds_that_capture_values_share_no_snapshots(cluster: LogHosts, /) -> None:
-    class Scaled(int):
-        def __call__(self, state: Any, event: Event) -> Any:
-            return state + self
+@pytest.mark.parametrize("options", [{}, {"name": "sum"}, {"fold_version": 1}])
+async def test_a_fold_without_a_name_and_a_version_has_no_snapshots(
+    cluster: LogHosts, /, options: dict[str, Any]
+) -> None:
+    prices = {"tea": 2}
 
-    def folds(factor: int) -> list[Any]:
-        return [
-            *(Scaled(factor), Scaled(factor).__call__, partial(Scaled.__call__, factor)),
-            lambda state, _: state + factor,
-            lambda state, _, step=factor: state + step,
-            lambda state, _, *, stride=factor: stride + state,
-        ]
+    def spend(state: int, event: Event) -> int:
+        return state + prices[event.value]
 
     a, _, _ = cluster.open(snapshot_every=5)
     for _ in range(20):
-        await a.append(1)
-    for factor in (1, 2):
-        assert {await a.rebuild(fold, 0) for fold in folds(factor)} == {20 * factor}
-    before = folded(a)
-    assert [await a.rebuild(Scaled(3), 0, name="triple") for _ in range(2)] == [60, 60]
-    assert folded(a) == before + 20
-
-
-async def test_a_fold_without_snapshots_warns_once(cluster: LogHosts, /, caplog: Any) -> None:
-    def scaled(state: Any, event: Event, factor: int = 2) -> Any:
-        return state + factor
-
-    fold_runner._warn_of_unnamed.cache_clear()
-    a, b, _ = cluster.open(snapshot_every=5)
-    await a.append(1)
-    await a.rebuild(scaled, 0, name="double")
-    await a.rebuild(lambda state, _: state + 1, 0)
-    assert "name=" not in caplog.text
-    for log in (a, a, b):
-        await log.rebuild(scaled, 0)
-    (warning,) = (text for text in caplog.messages if "name=" in text)
-    assert "scaled" in warning
+        await a.append("tea")
+    assert await a.rebuild(spend, 0, **options) == 40
+    prices["tea"] = 3
+    assert await a.rebuild(spend, 0, **options) == 60
+    assert cluster.ports["a"].snapshot_keys == []
 
 
 async def test_a_changed_fold_is_not_fed_an_old_state(cluster: LogHosts, /) -> None:
@@ -161,12 +139,12 @@ async def test_a_changed_fold_is_not_fed_an_old_state(cluster: LogHosts, /) -> N
     a, _, _ = cluster.open(snapshot_every=5)
     for _ in range(20):
         await a.append(1)
-    assert await a.rebuild(first, 0, name="sum") == 20
-    assert await a.rebuild(second, 0, name="sum") == 200
-    assert await a.rebuild(first, 100, name="sum") == 120
-    assert await a.rebuild(first, 0, name="sum", fold_version=2) == 20
+    assert await a.rebuild(first, 0, name="sum", fold_version=0) == 20
+    assert await a.rebuild(second, 0, name="sum", fold_version=1) == 200
+    assert await a.rebuild(second, 0, name="tens", fold_version=0) == 200
+    assert await a.rebuild(first, 100, name="sum", fold_version=0) == 120
     assert folded(a) == 80
-    assert await a.rebuild(first, 0, name="sum") == 20
+    assert await a.rebuild(first, 0, name="sum", fold_version=0) == 20
     assert folded(a) == 80, "its own one is used"
 
 
@@ -174,8 +152,8 @@ async def test_strong_and_all_are_two_views_of_one_fold(cluster: LogHosts, /) ->
     a, _, _ = cluster.open(snapshot_every=2)
     for number in range(10):
         await a.append(number, consistency="strong" if number % 2 else "eventual")
-    assert (await a.rebuild(total, EMPTY))["order"] == list(range(10))
-    strong = await a.rebuild(total, EMPTY, level="linearizable")
+    assert (await a.rebuild(total, EMPTY, **NAMED))["order"] == list(range(10))
+    strong = await a.rebuild(total, EMPTY, level="linearizable", **NAMED)
     assert strong["order"] == [1, 3, 5, 7, 9]
 
 
@@ -183,11 +161,11 @@ async def test_broken_snapshots_cost_time_and_nothing_else(cluster: LogHosts, /)
     a, _, _ = cluster.open(snapshot_every=5)
     for number in range(20):
         await a.append(number)
-    await a.rebuild(total, EMPTY)
+    await a.rebuild(total, EMPTY, **NAMED)
     assert cluster.ports["a"].snapshot_keys
     for port in cluster.ports.values():
         port.break_snapshots()
-    assert (await a.rebuild(total, EMPTY))["order"] == list(range(20))
+    assert (await a.rebuild(total, EMPTY, **NAMED))["order"] == list(range(20))
 
 
 async def test_a_state_that_cannot_be_stored_is_recomputed(cluster: LogHosts, /) -> None:
@@ -197,8 +175,8 @@ async def test_a_state_that_cannot_be_stored_is_recomputed(cluster: LogHosts, /)
     a, _, _ = cluster.open(snapshot_every=5)
     for number in range(20):
         await a.append(number)
-    assert await a.rebuild(collect) == set(range(20))
-    assert await a.rebuild(collect) == set(range(20))
+    assert await a.rebuild(collect, **NAMED) == set(range(20))
+    assert await a.rebuild(collect, **NAMED) == set(range(20))
     assert int(str(a.statistics()["snapshots_not_kept_total"])) > 0
 
 
@@ -211,9 +189,9 @@ async def test_a_fold_may_change_the_state_it_is_given(cluster: LogHosts, /) -> 
     start: list[Any] = []
     for number in range(10):
         await a.append(number)
-    assert await a.rebuild(append, start) == list(range(10))
+    assert await a.rebuild(append, start, **NAMED) == list(range(10))
     assert start == []
-    assert await a.rebuild(append, start) == list(range(10))
+    assert await a.rebuild(append, start, **NAMED) == list(range(10))
 
 
 # --- pure components ------------------------------------------------------------------------------
@@ -264,25 +242,6 @@ def test_a_long_fold_is_not_spent_on_snapshots() -> None:
     assert due > 100_000
 
 
-def test_a_fold_has_one_name_as_long_as_it_is_the_same() -> None:
-    def fold(state: Any, event: Event) -> Any:
-        return state
-
-    class Fold:
-        def __call__(self, state: Any, event: Event) -> Any:
-            return state
-
-    names = [
-        fold_id(one, start, name=name, version=version, view=view)
-        for one, name in ((fold, None), (Fold(), "object"))
-        for start in (b"a", b"b")
-        for version in (0, 1)
-        for view in ("strong", "all")
-    ]
-    assert len(set(names)) == 16
-    assert fold_id(fold, b"a", name=None, version=0, view="strong") == names[0]
-
-
 @settings(max_examples=1000 if SOAK else 40, deadline=None, derandomize=not SOAK)
 @given(
     st.lists(
@@ -301,7 +260,7 @@ def test_whatever_happens_a_rebuild_is_a_fold_of_what_is_read(steps: list[tuple[
                 cluster.cut(host)
             elif step == "heal":
                 cluster.heal()
-            rebuilt = await logs[host].rebuild(total, EMPTY)
+            rebuilt = await logs[host].rebuild(total, EMPTY, **NAMED)
             assert rebuilt["order"] == values(await logs[host].read())
         cluster.heal()
         orders = [values(await log.read()) for log in logs.values()]

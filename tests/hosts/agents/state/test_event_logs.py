@@ -103,13 +103,13 @@ async def test_a_state_is_rebuilt_from_a_log(harness: StateCluster) -> None:
     for number in range(25):
         async with agent.turn():
             await log.append(number)
-    assert await log.rebuild(total, 0) == sum(range(25))
+    assert await log.rebuild(total, 0, name="sum", fold_version=1) == sum(range(25))
     assert log.statistics()["snapshots_made_total"] == 0, "outside of a turn none is kept"
     async with agent.turn():
-        assert await log.rebuild(total, 0) == sum(range(25))
+        assert await log.rebuild(total, 0, name="sum", fold_version=1) == sum(range(25))
     assert log.statistics()["snapshots_made_total"]
     folded = log.statistics()["folded_total"]
-    assert await log.rebuild(total, 0) == sum(range(25))
+    assert await log.rebuild(total, 0, name="sum", fold_version=1) == sum(range(25))
     assert log.statistics()["folded_total"] - folded < 25  # type: ignore[operator]
 
 
