@@ -14,8 +14,11 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
 
+import msgspec
+
 from quorate.core.typed.discarded_fields import attributes_by_key
-from quorate.core.typed.serialize import plain_key
+from quorate.core.typed.pydantic_support import as_json
+from quorate.core.typed.serialize import flatten, plain_key
 from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
 
 _NESTED: Final = frozenset((dict, list, tuple))
@@ -78,6 +81,7 @@ def restore_unset(value: Any, marked: Any) -> None:
     """Mark fields as unset in the models that were built from `marked`. Their values stay."""
     if marked.__class__ not in _NESTED:
         return
+    value = without_root(value)
     if marked.__class__ is dict and (optional := _optional_fields(value.__class__)):
         unset = [optional[key][0] for key in marked if type(key) is UnsetKey and key in optional]
         value.__pydantic_fields_set__.difference_update(unset)
@@ -92,13 +96,17 @@ def nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
         return []
     value = without_root(value)
     parts: Any = value
-    if not is_dict:
+    if isinstance(value, set | frozenset) and not is_dict:
+        members = _by_json_form(parts)
+        parts = {at: members.get(_json_form(item)) for at, item in enumerate(plain)}
+    elif not is_dict:
         parts = dict(enumerate(parts if isinstance(value, list | tuple | deque) else ()))
     elif isinstance(value, dict):
         parts = _by_plain_key(value, plain)
     else:
         names = attributes_by_key(value.__class__) or {}
         parts = {key: getattr(value, names.get(key, str(key)), None) for key in plain}
+        parts.update(getattr(value, "__pydantic_extra__", None) or {})  # a method may hide one
     items = plain.items() if is_dict else enumerate(plain)
     return [(key, parts.get(key), item) for key, item in items if item.__class__ in _NESTED]
 
@@ -109,11 +117,28 @@ def _by_plain_key(mapping: Any, plain: Any) -> dict[Any, Any]:
         items = dict(zip(map(plain_key, mapping), mapping.values(), strict=True))
         if items.keys() <= plain.keys():
             return items
-    return {str(key): item for key, item in mapping.items()}  # as in Pydantic's JSON form
+    with suppress(Exception):  # serialisers are the program's own code
+        return dict(zip(as_json(dict.fromkeys(mapping)), mapping.values(), strict=True))
+    return {}
+
+
+def _by_json_form(members: Any) -> dict[str, Any]:
+    """Index the members of a set by each form that they may have in a plain value."""
+    found: dict[str, Any] = {}
+    for member in members:
+        with suppress(Exception):  # serialisers are the program's own code
+            found[_json_form(member)] = member
+            found.setdefault(_json_form(as_json(member)), member)
+    return found
+
+
+def _json_form(value: object) -> str:
+    return repr(msgspec.to_builtins(flatten(value, in_object=True)))
 
 
 def without_root(value: Any) -> Any:
-    return value.root if _is_root_model(value.__class__) else value
+    """Return the content of a `RootModel`, or any other value itself."""
+    return without_root(value.root) if _is_root_model(value.__class__) else value
 
 
 @lru_cache(maxsize=1024)

@@ -95,6 +95,11 @@ def serialisers(value: Any) -> Iterator[Callable[[], object]]:
         yield lambda options=options: value.model_dump(warnings=False, **options)
 
 
+def as_json(value: object) -> Any:
+    """Return the form that a value has as a part of a model's JSON form."""
+    return _adapter(Any).dump_python(value, mode="json", warnings=False, fallback=str)
+
+
 def _dump_without_changed_defaults(model: Any) -> object:
     """Omit only the defaults that validation would change, such as a member of an enum under
     `use_enum_values`. Readers without the class still get all other fields."""

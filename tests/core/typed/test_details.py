@@ -105,6 +105,43 @@ def test_a_value_keeps_its_details_and_has_the_released_digest(value):
     check_round_trip(value)
 
 
+class Patch(pydantic.BaseModel, frozen=True):
+    size: int = 1
+    period: timedelta = timedelta(1)
+
+
+@dataclass(frozen=True)
+class Holder:
+    patch: Patch
+
+
+class Open(pydantic.BaseModel, extra="allow"):
+    __pydantic_extra__: dict[str, Patch]
+
+
+PATCHES = Patch(size=2), Patch(period=timedelta(2))
+Root = pydantic.RootModel[Patch]
+NESTINGS = {
+    "set": (set[Patch], set(PATCHES), list),
+    "set of objects": (set[Holder], set(map(Holder, PATCHES)), lambda s: [h.patch for h in s]),
+    "root": (list[Root], list(map(Root, PATCHES)), lambda roots: [r.root for r in roots]),
+    "extra": (Open, Open(json=PATCHES[0], other=PATCHES[1]), lambda m: m.model_extra.values()),
+    "bool keys": (dict[bool, Patch], dict(zip((True, False), PATCHES, strict=True)), dict.values),
+}
+
+
+@pytest.mark.parametrize("is_in_json_form", [False, True])
+@pytest.mark.parametrize("nesting", NESTINGS)
+def test_a_nested_model_keeps_its_unset_fields(nesting, is_in_json_form):
+    kind, value, patches_of = NESTINGS[nesting]
+    if is_in_json_form:  # a path has no other form
+        kind = pydantic.create_model("Outer", part=kind, path=PurePosixPath)
+        value = kind(part=value, path="/")
+    back = typed.read(codec.decode_marked(codec.encode_value(value, keeps_unset=True)), kind, "x")
+    patches = patches_of(back.part if is_in_json_form else back)
+    assert {p.size: p.model_fields_set for p in patches} == {2: {"size"}, 1: {"period"}}
+
+
 @pytest.mark.parametrize(
     ("module", "name", "bug"),
     [
