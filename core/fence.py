@@ -23,6 +23,7 @@ from threading import get_ident
 from typing import Any, Final, Literal, Protocol, TypeVar, cast
 
 from quorate.core.errors import LockLost, Timeout
+from quorate.core.timeouts import time_limit
 
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 LOST: Final = b"\0"
@@ -204,7 +205,7 @@ class Fence:
         assert grant is not None
         until = now() + timeout_s
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
+            async with time_limit(timeout_s):
                 await grant.wait_while(lambda: grant.state == "releasing")
         if (left_s := until - now()) <= 0 or grant.state == "releasing":
             raise Timeout(f"the release of {grant.what} is not confirmed yet. Nothing was written")

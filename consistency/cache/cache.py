@@ -40,6 +40,7 @@ from quorate.core.group.leases import Leases
 from quorate.core.machine import commands
 from quorate.core.public_api import PublicApi
 from quorate.core.tasks import end_tasks, shield
+from quorate.core.timeouts import time_limit
 from quorate.core.typed import D, results
 from quorate.core.typed.defaults import own_copy
 
@@ -170,7 +171,7 @@ class Cache(PublicApi):
             fn = results.checked(fn, reader, f"cache {self.name!r}, key {key!r:.60}")
         cache_options.check_key(key)
         total_s = seconds + COMPUTE_S if timeout is None else seconds
-        deadline = asyncio.timeout(total_s)
+        deadline = time_limit(total_s)
 
         def on_compute() -> None:
             if timeout is None and not deadline.expired():  # it may have waited for another caller

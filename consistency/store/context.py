@@ -35,6 +35,7 @@ from quorate.core.group.kv import KV, record_of
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.prefix_index import PrefixIndex
 from quorate.core.tasks import cancel_and_wait
+from quorate.core.timeouts import time_limit
 
 VOLATILE_TURN_UPDATES = 64
 
@@ -416,7 +417,7 @@ class StoreContext(ReplicaHooks):
         writer = self.replica.writer
         writer.waiting_updates += 1
         try:
-            async with asyncio.timeout(self.left(until)), self._disk_line:
+            async with time_limit(self.left(until)), self._disk_line:
                 await self.notification.until(writer.has_room, math.inf)
         except TimeoutError:
             text = f"{writer.unsynced_bytes} bytes are waiting for this host's disk; slow down"

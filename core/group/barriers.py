@@ -36,6 +36,7 @@ from quorate.core.group.watch import Watch
 from quorate.core.machine import argument_checks
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.retry import OutcomeTracker
+from quorate.core.timeouts import time_limit
 
 T = TypeVar("T")
 PARTIES_MAX: Final = 1024
@@ -111,7 +112,7 @@ class Barrier:
             argument_checks.text("party", party, PARTY_BYTES_MAX)
         with OutcomeTracker() as outcome:
             try:
-                async with asyncio.timeout(
+                async with time_limit(
                     None if timeout is None else self._transport.seconds(timeout)
                 ):
                     while (place := await self._attend(party, outcome)) is None:

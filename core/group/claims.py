@@ -32,6 +32,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.retry import OutcomeTracker, Retry, backoff_s
 from quorate.core.tasks import resolve, shield
+from quorate.core.timeouts import time_limit
 
 T = TypeVar("T")
 Release = asyncio.Task[results.Result | None]
@@ -238,7 +239,7 @@ class Claim:
 
     async def _take_or_withdraw(self, outcome: OutcomeTracker) -> None:
         try:
-            async with asyncio.timeout(self._timeout or None):
+            async with time_limit(self._timeout or None):
                 await self._take(outcome)
         except BaseException as error:
             release = self._give_up()

@@ -24,6 +24,7 @@ from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
+from quorate.core.timeouts import time_limit
 from quorate.core.version import (
     COMMAND_VERSION,
     COMMAND_VERSION_MIN,
@@ -209,7 +210,7 @@ class CommandVersions:
     async def wait_for_switch(self, version: int, timeout_s: float) -> bool:
         """Return whether the leader switches to `version` in time. Raises `Stopped`."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
+            async with time_limit(timeout_s):
                 while self._group.machine.command_version < version:
                     self._group.check_running()
                     await self.switched.wait()

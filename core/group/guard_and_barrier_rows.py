@@ -6,7 +6,6 @@ row that must expire is attached to a lease that is never renewed.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from math import ceil
@@ -29,6 +28,7 @@ from quorate.core.group.watch import Watch
 from quorate.core.machine import argument_checks, commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
+from quorate.core.timeouts import time_limit
 
 LIMITS: Final = "quorate.limits"
 BREAKERS: Final = "quorate.breakers"
@@ -111,7 +111,7 @@ class Rows:
     async def wait_changed(self, seconds: float) -> None:
         """Wait up to `seconds` for a change since the last read."""
         with suppress(TimeoutError, Compacted):
-            async with asyncio.timeout(seconds):
+            async with time_limit(seconds):
                 await self.watch().take_page()
 
     def put(self, part: str, *fields: Any, lease: int = 0) -> Command:

@@ -33,6 +33,7 @@ from quorate.core.machine.large_values import chunk_keys, is_reference, referenc
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
 from quorate.core.retry import Retry
+from quorate.core.timeouts import time_limit
 
 INLINE_BYTES_MAX = limits.VALUE_BYTES_MAX
 """A larger value is stored in chunks."""
@@ -185,7 +186,7 @@ class LargeValueTransfer:
     @asynccontextmanager
     async def _slot(self, seconds: float) -> AsyncGenerator[None]:
         try:
-            async with asyncio.timeout(seconds):
+            async with time_limit(seconds):
                 await self._in_flight.acquire()
         except TimeoutError:
             raise NotCommitted(TOO_LATE) from None

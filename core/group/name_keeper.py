@@ -39,6 +39,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event, Registration
 from quorate.core.tasks import retrieve_error
+from quorate.core.timeouts import time_limit
 
 HOLDERS: Final = "quorate-holders"
 """Maps a keeper's lease to its identity. Clients write to it, so the namespace is not reserved."""
@@ -242,7 +243,7 @@ class NameKeeper:
             names = ()
             with suppress(TimeoutError):
                 # A name that stays taken is reported again.
-                async with asyncio.timeout(self._leases.session_ttl_s if self._insists else None):
+                async with time_limit(self._leases.session_ttl_s if self._insists else None):
                     while self.names and not names:
                         names = self._changed(await changes.take_page())
 

@@ -34,6 +34,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import hash_reference
 from quorate.core.retry import Retry
 from quorate.core.tasks import resolve
+from quorate.core.timeouts import time_limit
 
 SHARED_UPDATES_MAX: Final = 256
 CHAIN_BYTES_MAX: Final = 256 * 1024
@@ -259,7 +260,7 @@ async def _serve(queue: _KeyQueue) -> None:
                     waiter.outcome.set_result(None)
                     queue.turn_ended = waiter.ended
             with suppress(TimeoutError):  # an upload or a backoff must not block shared writes
-                async with asyncio.timeout(interval_s):
+                async with time_limit(interval_s):
                     await queue.turn_ended.wait()
             batch = [waiter for waiter in queue.shared[:SHARED_UPDATES_MAX] if waiter.is_waiting()]
             del queue.shared[:SHARED_UPDATES_MAX]

@@ -17,6 +17,7 @@ from typing import Final
 
 from quorate.core.retry import backoff_s
 from quorate.core.tasks import cancel_and_wait, shield, start_task
+from quorate.core.timeouts import time_limit
 from quorate.core.wire import outbound
 from quorate.core.wire.address import parse
 from quorate.core.wire.dialler import Resolver
@@ -211,7 +212,7 @@ class Link:
             jitter = 1 - self.shared.rng.random()
             delay_s = backoff_s(self._attempt, limits.backoff_min_s, limits.backoff_max_s, jitter)
             with suppress(TimeoutError):
-                async with asyncio.timeout(delay_s):
+                async with time_limit(delay_s):
                     await self._wake.wait()
 
     async def _once(self) -> None:
@@ -239,7 +240,7 @@ class Link:
     async def _dial(self, address: str, connection: OutboundConnection) -> None:
         seconds = self.shared.limits.dial_deadline_s
         try:
-            async with asyncio.timeout(seconds) as self._dialling:
+            async with time_limit(seconds) as self._dialling:
                 await outbound.connect(address, self._resolver, connection, self.shared)
         except TimeoutError:
             hint = self._resolver.timeout_hint(parse(address)[0])

@@ -8,7 +8,6 @@ error in a write. Writes and refusals are logged through `AuditLog`.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
@@ -18,6 +17,7 @@ from urllib.parse import unquote
 from aiohttp import web
 
 from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
+from quorate.core.timeouts import time_limit
 from quorate.core.wire.address import is_loopback
 from quorate.hosts.admin import idempotency
 from quorate.hosts.admin.audit import TRACE
@@ -116,7 +116,7 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
                     return await idempotency.checked(request, operation, handler)
             request[OPERATION_TIMEOUT_S] = operation.timeout_s
             with _counted(request, operation):
-                async with asyncio.timeout(timeout_s(request) + GRACE_S):
+                async with time_limit(timeout_s(request) + GRACE_S):
                     return await idempotency.checked(request, operation, handler)
         except web.HTTPException as error:
             return _http_problem(error)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 from aiohttp import web
 
 from quorate.core.errors import Compacted, Overloaded, QuorateError, Unavailable, UsageError
+from quorate.core.timeouts import time_limit
 from quorate.hosts.admin import parsing
 from quorate.hosts.admin.json_values import to_json
 from quorate.hosts.admin.listener import visit_of
@@ -296,7 +297,7 @@ async def _key_events(
     revision, position, resume_at = start, 0, start
     while True:
         try:
-            async with asyncio.timeout(QUIET_S):
+            async with time_limit(QUIET_S):
                 event = await anext(changes)
         except TimeoutError:
             if changes.cursor > resume_at:

@@ -12,6 +12,7 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from quorate.core.errors import NotFound, QuorateError, UsageError
+from quorate.core.timeouts import time_limit
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import (
     BODY,
@@ -126,7 +127,7 @@ async def list_agents(call: Call, request: ListAgents) -> dict[str, Any]:
 
     wanted: dict[str, Any] = msgspec.structs.asdict(request) | {"limit": PAGE_AGENTS}
     with suppress(QuorateError, TimeoutError):  # Without a majority, use the local copy.
-        async with asyncio.timeout(UP_TO_DATE_S):
+        async with time_limit(UP_TO_DATE_S):
             await call.host.agents.list(limit=1)
     found: list[dict[str, Any]] = []
     while len(found) <= request.limit:

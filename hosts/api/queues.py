@@ -14,6 +14,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple
 
 from quorate.core.errors import NotFound, Overloaded
+from quorate.core.timeouts import time_limit
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import (
     LIST_ITEMS_MAX,
@@ -570,7 +571,6 @@ async def take(call: Call, request: TakeJob) -> Taken:
     none is ready by the deadline, or at once with `"wait": false`. With `confirm`, the attempt
     counts only after the first extension.
     """
-    import asyncio
 
     from quorate.hosts.queues.queue import hand_back_for_http, take_for_http
 
@@ -578,7 +578,7 @@ async def take(call: Call, request: TakeJob) -> Taken:
     registry = call.host.survey.clients.over_http
     try:
         with registry.taking(queue.name, 0, wait=request.wait):
-            async with asyncio.timeout(call.timeout):
+            async with time_limit(call.timeout):
                 job = await take_for_http(
                     queue, request.ttl, confirm=request.confirm, wait=request.wait
                 )

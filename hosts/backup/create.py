@@ -31,6 +31,7 @@ from quorate.core.group.kv import KV
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import META, TABLES
 from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX
+from quorate.core.timeouts import time_limit
 from quorate.hosts.backup import erasure, handler, records
 from quorate.hosts.backup.atomic_save import save
 from quorate.hosts.backup.database_copies import Copy
@@ -383,9 +384,8 @@ async def back_up(
 ) -> BackupInfo:
     """See `Host.backup`."""
     try:
-        async with asyncio.timeout(timeout_s):
-            async with BackupJob(runtime, history=history) as made:
-                info = await save(path, made.frames())
+        async with time_limit(timeout_s), BackupJob(runtime, history=history) as made:
+            info = await save(path, made.frames())
     except TimeoutError as error:
         if isinstance(error, QuorateError):
             raise

@@ -37,6 +37,7 @@ from quorate.core.errors import (
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.engine import Engine
+from quorate.core.timeouts import time_limit
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.backup.database_copies import Copies, Copy
 from quorate.hosts.stores.components import StoreHost
@@ -195,7 +196,7 @@ class BackupHandler:
     async def _about(self, args: list[Any]) -> list[Any] | None:
         served = self._asked(args[0])
         try:
-            async with asyncio.timeout(ABOUT_WAIT_S):
+            async with time_limit(ABOUT_WAIT_S):
                 size_bytes = await served.copy.ready()
         except TimeoutError:
             return None

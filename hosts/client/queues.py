@@ -22,6 +22,7 @@ from quorate.core.errors import (
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb
+from quorate.core.timeouts import time_limit
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View, put_outcome
@@ -74,7 +75,7 @@ class RemoteJobs:
             except QuorateError:  # such as for a token that only reads
                 again_s = None
             with suppress(TimeoutError):
-                async with asyncio.timeout(again_s):
+                async with time_limit(again_s):
                     await self._is_outdated.wait()
 
     async def _change(self, name: str, left_s: float, *args: Any) -> Any:

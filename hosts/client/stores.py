@@ -30,6 +30,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
+from quorate.core.timeouts import time_limit
 from quorate.hosts.client.connection import NEW_GROUP
 from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.transport import RemoteTransport
@@ -74,7 +75,7 @@ class RemoteSession(Session):
         now = self._transport.link.loop.time
         until = now() + timeout_s
         try:
-            async with asyncio.timeout_at(until):
+            async with time_limit(timeout_s):
                 await self._turn.acquire()
         except TimeoutError:
             raise Timeout(

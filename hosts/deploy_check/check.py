@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.core.machine.records import AgentRecord
+from quorate.core.timeouts import time_limit
 from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.directory.hosts import needed_version
 from quorate.hosts.agents.messaging.proxy import AgentProxy
@@ -113,7 +113,7 @@ class RunCheck:
         offline = OfflineActivation(snapshot, self._classes, cls, record)
         reason = warning = ""
         try:
-            async with asyncio.timeout(REPLAY_TIMEOUT_S):
+            async with time_limit(REPLAY_TIMEOUT_S):
                 await self._prepare(offline.agent)
                 steps = snapshot.steps(id_)
                 reason, warning = await dry_run(

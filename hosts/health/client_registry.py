@@ -15,6 +15,7 @@ from itertools import count, islice
 from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, QuorateError
+from quorate.core.timeouts import time_limit
 from quorate.hosts.queues.consumers import Consumer, ConsumerRegistry
 from quorate.hosts.runtime.runtime import Runtime
 
@@ -123,7 +124,7 @@ class ClientRegistry:
             if host == self._runtime.host_id:
                 return self._answers[method](*asked[host])
             try:
-                async with asyncio.timeout(timeout_s):
+                async with time_limit(timeout_s):
                     requests = self._runtime.group.requests
                     return await requests.ask(host, method, asked[host], timeout_s)
             except (QuorateError, TimeoutError):  # it is unreachable

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
+from quorate.core.timeouts import time_limit
 from quorate.hosts.health.blocked_work import BlockedWork
 from quorate.hosts.health.client_registry import ClientRegistry
 from quorate.hosts.health.diagnosis import QUEUES_SHOWN, Findings, Report, evaluate
@@ -97,7 +98,7 @@ class HealthCollector:
         found.tried.add(route)
         began = wall()
         with suppress(QuorateError, TimeoutError):
-            async with asyncio.timeout(timeout_s):
+            async with time_limit(timeout_s):
                 report = await self._requests.ask(by, HEALTH_REPORT, [host, details], timeout_s)
             ahead_s = report["at"] - min(max(began, report["at"]), wall())
             found.reports[host] = {**report, "clock_ahead_s": ahead_s}

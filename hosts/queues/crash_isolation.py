@@ -10,6 +10,7 @@ import math
 from contextlib import suppress
 
 from quorate.core.group.crash_suspect_lock import CrashIsolation
+from quorate.core.timeouts import time_limit
 
 
 class IsolationSlot:
@@ -78,7 +79,7 @@ class Isolation:
         # The extra millisecond keeps a timer that fires early from causing a busy loop.
         self._changed.clear()
         with suppress(TimeoutError):
-            async with asyncio.timeout(None if timeout_s == math.inf else timeout_s + 0.001):
+            async with time_limit(None if timeout_s == math.inf else timeout_s + 0.001):
                 await self._changed.wait()
 
 

@@ -25,6 +25,7 @@ from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.retry import ErrorClasses, Retry, retry_of
 from quorate.core.tasks import resolve, start_task
+from quorate.core.timeouts import time_limit
 from quorate.core.typed.details import unmarked
 from quorate.core.typed.type_hints import call_signature, function_hints
 from quorate.hosts.model.durable import request_id
@@ -403,7 +404,7 @@ class Worker:
 
 
 async def _call_within(timeout_s: float, fn: Callable[[Any], Any], value: Any) -> Any:
-    limit = asyncio.timeout(timeout_s)
+    limit = time_limit(timeout_s)
     try:
         async with limit:
             return await call_function(fn, value)

@@ -39,6 +39,7 @@ from quorate.core.group import txn
 from quorate.core.group.kv import KV, record_of
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
+from quorate.core.timeouts import time_limit
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.stores.components import (
@@ -166,7 +167,7 @@ class Stores(StoreNotifier):
         async def inform(peer: str) -> None:
             # Until a host knows of the deletion, it writes to the deleted store.
             with suppress(QuorateError, TimeoutError):
-                async with asyncio.timeout(plane.left(until) / 2):
+                async with time_limit(plane.left(until) / 2):
                     while await group.requests.ask(peer, REFRESH, [], timeout_s) < index:  # noqa: ASYNC110
                         await asyncio.sleep(CHECK_S)
 
@@ -472,7 +473,7 @@ class Stores(StoreNotifier):
         stores.rebalancer.drain(lambda: None if done.done() else done.set_result(None))
         self._on_beat()
         try:
-            async with asyncio.timeout(timeout_s):
+            async with time_limit(timeout_s):
                 await done
         except TimeoutError:
             why = stores.rebalancer.what_holds_up()

@@ -24,6 +24,7 @@ from quorate.core.group.mirror import Followed
 from quorate.core.pagination import Page
 from quorate.core.public_api import internal_names
 from quorate.core.tasks import shield
+from quorate.core.timeouts import time_limit
 from quorate.hosts.queues import sigterm
 from quorate.hosts.sync.bridge import Block, Bridge
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases
@@ -143,7 +144,7 @@ def shown(bridge: Bridge, value: Any, again: Again | None = None) -> Any:
 
 
 async def _within(timeout: float | None, coming: Awaitable[Any]) -> Any:
-    limit = asyncio.timeout(timeout)
+    limit = time_limit(timeout)
     try:
         async with limit:
             return await coming

@@ -22,6 +22,7 @@ from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
+from quorate.core.timeouts import time_limit
 from quorate.hosts.queues.handler_runner import CLEAN_UP_S
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
@@ -217,7 +218,7 @@ class Consumers(ABC):
 
     async def _wait_idle(self, timeout_s: float) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
+            async with time_limit(timeout_s):
                 while any(one.is_busy for one in self.working) and not self.is_stopped:
                     await self.notification.wait()
 
@@ -246,5 +247,5 @@ async def hand_back_all(groups: Collection[Consumers], grace_s: float) -> None:
     """Let the handlers of a process that is leaving finish, and hand back its other messages."""
     await asyncio.gather(*(group.drain(grace_s) for group in groups if group.working))
     with suppress(TimeoutError):  # the rest is taken over when the session lease ends
-        async with asyncio.timeout(HAND_BACK_S):
+        async with time_limit(HAND_BACK_S):
             await asyncio.gather(*(group.hand_back() for group in groups))

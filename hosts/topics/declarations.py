@@ -7,13 +7,13 @@ one version, of the host that registered it last.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Timeout
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.machine.limits import TXN_OPS_MAX
+from quorate.core.timeouts import time_limit
 from quorate.hosts.model.classes import AgentClass
 from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.topic_messages import handled_by
@@ -116,7 +116,7 @@ class PendingDeclarations:
             self._background.check()
             left_s = None if until is None else until - self._group.clock.monotonic()
             try:
-                async with asyncio.timeout(left_s):
+                async with time_limit(left_s):
                     await self.notification.wait()
             except TimeoutError:
                 raise Timeout(

@@ -6,7 +6,6 @@ had their position when the call began are affected.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -14,6 +13,7 @@ from quorate.core import codec
 from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.group.kv import KV
 from quorate.core.machine import commands
+from quorate.core.timeouts import time_limit
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
 from quorate.hosts.topics.declarations import PendingDeclarations
@@ -54,7 +54,7 @@ class Deleter:
     ) -> int:
         seconds, has_begun = self._group.seconds(timeout), False
         try:
-            async with asyncio.timeout(seconds):
+            async with time_limit(seconds):
                 await self._group.read_point("linearizable", seconds)
                 await self._declared.wait()
                 await self._unsequenced.wait_placed(topic)

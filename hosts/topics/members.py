@@ -17,6 +17,7 @@ from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.retry import Retry
 from quorate.core.tasks import start_task
+from quorate.core.timeouts import time_limit
 from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
@@ -151,7 +152,7 @@ class Member:
             del self._share.working[self]
 
     async def _attempt(self, handle: Handle, row: Row) -> None:
-        task, limit = asyncio.current_task(), asyncio.timeout(self.timeout_s)
+        task, limit = asyncio.current_task(), time_limit(self.timeout_s)
         self._is_interrupted = False
         try:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
@@ -226,7 +227,7 @@ class Member:
         share = self._share
         share.end_early()
         try:
-            async with asyncio.timeout(self._transport.seconds(None)):
+            async with time_limit(self._transport.seconds(None)):
                 while self._position in share.finished or self._position in share.failed:
                     share.check()
                     await share.notification.wait()

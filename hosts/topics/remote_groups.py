@@ -26,6 +26,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.retry import Retry
 from quorate.core.retry_policy import is_retried, retry_after_s
+from quorate.core.timeouts import time_limit
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim, FailedAttempt
 from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext, Round
@@ -178,7 +179,7 @@ class DelegatedConsumer(GroupConsumer):
             while self._is_settled and (left_s := min(until, self._check_at) - self._now()) > 0:
                 self._changed.clear()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(left_s):
+                    async with time_limit(left_s):
                         await self._changed.wait()
 
     async def run(self, timeout_s: float) -> Answer:

@@ -5,7 +5,6 @@ Handles only validate their arguments. `local_quota.py` does the accounting.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Generator
 from typing import Any, Final, Self
 
@@ -17,6 +16,7 @@ from quorate.core.group.guards.guard_state import Options
 from quorate.core.group.guards.guards import Guards
 from quorate.core.group.guards.ledger import PARTS
 from quorate.core.group.guards.local_quota import LocalQuota, Slice
+from quorate.core.timeouts import time_limit
 
 AMOUNTS_MAX: Final = 1e12
 PER_MIN_S: Final = 0.1
@@ -88,7 +88,7 @@ class Limit:
         if (paid := local_quota.take_nowait(size)) is not None:
             return local_quota, paid
         try:
-            async with asyncio.timeout(seconds):
+            async with time_limit(seconds):
                 return local_quota, await local_quota.take(size, wait=wait)
         except TimeoutError as error:
             if isinstance(error, QuorateError):

@@ -95,8 +95,7 @@ class KvPort:
             event.wait(timeout_s)
         elif not event.is_set():
             with suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    await event.wait()
+                await asyncio.wait_for(event.wait(), timeout_s)
 
     # --- operations -------------------------------------------------------------------------------
 

@@ -24,6 +24,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.tasks import start_task
+from quorate.core.timeouts import time_limit
 from quorate.core.version import PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import prepare
@@ -146,7 +147,7 @@ async def _refuse_first_call(ws: web.WebSocketResponse, refusal: ConfigError) ->
     A client shows the text of this error and stops connecting. Of an HTTP error, it would show
     only the status.
     """
-    async with asyncio.timeout(REFUSAL_S):
+    async with time_limit(REFUSAL_S):
         pulse = frames.read_request((await ws.receive()).data)
         reply = frames.Reply(frames.ERROR, pulse.id, 0, 0, pack(refusal, "a refusal"))
         await ws.send_bytes(frames.write(reply))

@@ -6,7 +6,6 @@ because hosts trust the rows that quorate keeps there.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -22,6 +21,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
 from quorate.core.pagination import ALL_ROWS, check_limit
+from quorate.core.timeouts import time_limit
 from quorate.hosts.admin.rpc.call import Call, checked
 from quorate.hosts.agents.ownership import owner_leases
 from quorate.hosts.api.leases import check_leases
@@ -191,7 +191,7 @@ async def _send_events(call: Call, changes: Watch, first: int, keys: set[str] | 
     while True:
         page: list[Event] = []
         with suppress(TimeoutError):
-            async with asyncio.timeout(CURSOR_S):
+            async with time_limit(CURSOR_S):
                 while not page:
                     page = await changes.take_page()
                     if keys is not None:

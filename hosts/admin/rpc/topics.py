@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any, Literal
 
 from quorate.consistency.store.options import check_names
 from quorate.core import codec, tracing
 from quorate.core.errors import Compacted
+from quorate.core.timeouts import time_limit
 from quorate.hosts.admin.rpc.call import Call
 from quorate.hosts.admin.rpc.group import CURSOR_S
 from quorate.hosts.admin.rpc.stores import fields_of
@@ -47,7 +47,7 @@ async def watch(call: Call, where: Where, pattern: str, after: int | str) -> Non
         await call.put((None, reader.cursor))
     while True:
         try:
-            async with asyncio.timeout(CURSOR_S):
+            async with time_limit(CURSOR_S):
                 piece = (await reader.next()).encode()
         except TimeoutError:
             piece = None

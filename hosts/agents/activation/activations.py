@@ -31,6 +31,7 @@ from quorate.core.errors import (
 )
 from quorate.core.tasks import end_tasks, resolve, start_task
 from quorate.core.time_slicing import in_slices
+from quorate.core.timeouts import time_limit
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
@@ -349,7 +350,7 @@ class Activations:
             belong_to(activation)
             acting_instance.set(None)  # it may clean up, even if a successor has the name
             try:
-                async with asyncio.timeout(ON_STOP_TIMEOUT_S):
+                async with time_limit(ON_STOP_TIMEOUT_S):
                     await call_in_task(activation.agent.on_stop, reason)
             except BaseException as error:  # user code may raise anything
                 task = asyncio.current_task()

@@ -11,6 +11,7 @@ from quorate.core.background_calls import BackgroundWork, call_context, resend
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.fence import current_fence, unfenced
 from quorate.core.retry import OutcomeTracker
+from quorate.core.timeouts import time_limit
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
@@ -220,7 +221,7 @@ async def wait_for_run(
     work: Awaitable[Any], started: RunStarted, options: dict[str, Any] | None
 ) -> Any:
     """Wait for the output of a run. Raises `started` at the call's timeout."""
-    limit = asyncio.timeout((options or {}).get("timeout"))
+    limit = time_limit((options or {}).get("timeout"))
     try:
         with OutcomeTracker(may_be_applied=True):  # the run has started
             async with limit:

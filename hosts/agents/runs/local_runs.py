@@ -21,6 +21,7 @@ from quorate.core.group.cluster_time import REPORT_DELAY_MS
 from quorate.core.machine import commands, results
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.timeouts import time_limit
 from quorate.core.tracing import capture
 from quorate.core.usage_warnings import warn_once
 from quorate.hosts.agents.activation.activation import activation_of
@@ -323,7 +324,7 @@ class LocalRuns(Deliveries):
             )
         records = (runner.keep_interruption(job, why) for job, runner in steps)
         with suppress(TimeoutError):  # the timeline must not keep the agent here
-            async with asyncio.timeout(RECORD_S):
+            async with time_limit(RECORD_S):
                 await asyncio.gather(*records, return_exceptions=True)
 
     def has(self, activation: Activation) -> bool:
@@ -453,7 +454,7 @@ class LocalRuns(Deliveries):
         """Remove an ended run from the open runs. If that fails, the leader does it later."""
         if may_wait:  # otherwise the caller's next start would queue behind this sync
             with suppress(TimeoutError):
-                async with asyncio.timeout(CLOSE_WITHIN_S):
+                async with time_limit(CLOSE_WITHIN_S):
                     await self._starting.wait()
         key = open_key(name, id_)
         record = self._group.machine.kv_get(key, OPEN_RUNS)

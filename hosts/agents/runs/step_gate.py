@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from quorate.core.timeouts import time_limit
 from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.runs.rows import RUNS, read_run
 from quorate.hosts.model.departure import Departure, Phase
@@ -132,7 +133,7 @@ class StepGate(Generic[Step, Runner]):
     async def wait_finished(self, agent: str, until: float) -> None:
         """Wait until no step of an agent runs, until the monotonic time, or until `hurry`."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(until - self._group.clock.monotonic()):
+            async with time_limit(until - self._group.clock.monotonic()):
                 while self.delays(agent, until):
                     await self._finished.setdefault(agent, asyncio.Event()).wait()
 

@@ -28,6 +28,7 @@ from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.retry_policy import after_failure, retry_after_s
 from quorate.core.tasks import resolve, shield
+from quorate.core.timeouts import time_limit
 from quorate.core.typed import Reader
 from quorate.core.typed.results import check_result
 from quorate.core.version import SAFE_DEFAULTS_VERSION
@@ -440,7 +441,7 @@ class StepRunner:
         self, job: RunningStep, id_: str, attempt: IdempotentAttempt, work: Coroutine[Any, Any, Any]
     ) -> Any:
         name, timeout_s = job.name, job.call.timeout_s
-        what, limit = f"step {name.partition('/')[0]}", asyncio.timeout(timeout_s)
+        what, limit = f"step {name.partition('/')[0]}", time_limit(timeout_s)
         try:
             with (
                 working(self._activation, what, tracing.capture(), id_, "internal"),

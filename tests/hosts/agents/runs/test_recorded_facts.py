@@ -274,7 +274,7 @@ async def test_a_limit_from_the_clock_keeps_its_branch_under_any_name(stage, /, 
 async def test_a_yield_leaves_the_next_sleep_its_row(stage, /):
     async def body(_):
         await asyncio.sleep(0)
-        await asyncio.sleep(20)
+        await pause(20)
         await step("woke")
 
     await stage.start(body, wait_s=15)
