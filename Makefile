@@ -5,6 +5,7 @@ PYTHON ?= $(shell for p in python3.11 python3.12 python3.13 python3.14 python3.1
 	if $$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
 	then echo $$p; break; fi; done)
 VENV := .venv
+LOCK := requirements.lock
 PY := $(VENV)/bin/python
 PYTEST := $(PY) -m pytest
 READY := $(VENV)/.ready
@@ -18,7 +19,7 @@ OMIT :=
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-replay test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-lowest test-replay test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -27,14 +28,14 @@ help: ## list the targets
 setup: $(READY) ## create .venv from the lock file (other targets do this automatically)
 
 # uv installs the lock file several times faster than pip, but does not read pip's configuration.
-$(READY): requirements.lock pyproject.toml
+$(READY): $(LOCK) pyproject.toml
 	@test -n "$(PYTHON)" || { echo "quorate needs Python 3.11 or later, and none was found. Try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
-	@echo "setting up $(VENV) from requirements.lock (once, about a minute)"
+	@echo "setting up $(VENV) from $(LOCK) (once, about a minute)"
 	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
-	@awk '/^[^ ]/ { is_uv = /^uv==/ } is_uv' requirements.lock > $(VENV)/uv-requirement.txt
+	@awk '/^[^ ]/ { is_uv = /^uv==/ } is_uv' $(LOCK) > $(VENV)/uv-requirement.txt
 	@$(PIP_INSTALL) --require-hashes -r $(VENV)/uv-requirement.txt
-	@$(PY) -m uv pip install -q --python $(PY) --require-hashes -r requirements.lock || \
-		{ echo "trying pip instead of uv"; $(PIP_INSTALL) --require-hashes -r requirements.lock; }
+	@$(PY) -m uv pip install -q --python $(PY) --require-hashes -r $(LOCK) || \
+		{ echo "trying pip instead of uv"; $(PIP_INSTALL) --require-hashes -r $(LOCK); }
 	@$(PIP_INSTALL) --no-deps --no-build-isolation -e .
 	@touch $(READY)
 
@@ -67,6 +68,9 @@ cpu-times: $(READY) ## measure the tests again, so that `make test` omits the ex
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 test-python: ## run the whole suite on another Python: make test-python PYTHON=/path/to/python3.14
 	@$(MAKE) --no-print-directory test test-rest PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
+
+test-lowest: ## run the quick tests with the lowest version of each dependency that pyproject.toml allows
+	@$(MAKE) --no-print-directory test PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)-lowest LOCK=requirements-lowest.lock
 
 test-replay: $(READY) ## test the replay on another Python, and resume the runs of each Python on the other
 	@$(MAKE) --no-print-directory setup PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
@@ -143,10 +147,12 @@ stub: $(READY) ## regenerate quorate/sync.pyi after changing the host or client 
 reference: $(READY) ## regenerate the manual's tables of operations, commands and metrics
 	$(PY) -m tests.readme.reference
 
-lock: ## upgrade the dependencies in requirements.lock
-	$(PY) -m uv pip compile -q --upgrade --universal --generate-hashes --all-extras --python-version 3.11 \
-		--no-header --no-annotate --no-emit-index-url pyproject.toml -o requirements.lock
-	sed -i '1i # Every dependency of every extra, exact and hashed, for all supported Pythons. Made by `make lock`.' requirements.lock
+COMPILE := $(PY) -m uv pip compile -q --upgrade --universal --generate-hashes --all-extras \
+	--python-version 3.11 --no-header --no-annotate --no-emit-index-url pyproject.toml
+lock: ## upgrade the dependencies in requirements.lock and requirements-lowest.lock
+	$(COMPILE) -o requirements.lock
+	$(COMPILE) --resolution lowest-direct -o requirements-lowest.lock
+	sed -i '1i # Every dependency of every extra, exact and hashed, for all supported Pythons. Made by `make lock`.' requirements*.lock
 
 clean: ## remove .venv, caches and build output
 	rm -rf $(VENV) .venv-3.* dist build .pytest_cache .ruff_cache .hypothesis runs
