@@ -38,6 +38,7 @@ CUTTING: Final = frozenset({"refused", "reset"})
 """Conditions that start by closing all connections. A black hole does not, so both sides must
 detect the silence themselves.
 """
+STALL_MS: Final = 365 * 24 * 3600 * 1000
 CHANGES_AT_ONCE: Final = 8
 TRIES_MAX: Final = 3
 
@@ -78,7 +79,8 @@ class Condition:
                 numbers = {"latency": self.latency_ms, "jitter": self.jitter_ms}
                 return (Toxic("latency", numbers),)
             case "stalled":
-                return (Toxic("bandwidth", {"rate": 0}),)
+                # Removing a delay releases its data. A rate of 0 passes all data in Toxiproxy 2.13.
+                return (Toxic("latency", {"latency": STALL_MS}),)
             case "narrow":
                 return (Toxic("bandwidth", {"rate": self.rate_kb_s}),)
             case "congested":

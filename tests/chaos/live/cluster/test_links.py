@@ -78,6 +78,8 @@ async def test_the_condition_decides_whether_data_sent_during_a_fault_arrives(
         await links.apply({PAIR: Condition(kind)})  # type: ignore[arg-type]
         writer.write(b"meanwhile")
         await writer.drain()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(reader.read(1), 0.2)
         await links.heal([PAIR])
         if carries:
             async with asyncio.timeout(SOON_S):
@@ -139,7 +141,7 @@ async def test_a_server_that_hangs_in_the_middle_is_replaced(
     assert server.revivals == 1
     found = await server.api.proxies()
     assert not found["a~b"].enabled
-    assert [toxic.type for toxic in found["b~a"].toxics] == ["bandwidth"]
+    assert [toxic.type for toxic in found["b~a"].toxics] == ["latency"]
     await links.heal()
     async with dialled(links.dialled[PAIR]) as (reader, writer):
         assert await say(reader, writer, b"hello") == b"hello"
