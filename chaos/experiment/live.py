@@ -12,6 +12,7 @@ from time import monotonic
 from typing import ClassVar
 
 from quorate.chaos.experiment import worker
+from quorate.chaos.experiment.link_check import check_links
 from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.run import ExperimentRun, options_for
 from quorate.chaos.live.cluster.cluster import LabCluster
@@ -76,6 +77,7 @@ class _LiveRun(ExperimentRun):
         assert self.cluster is not None, "the cluster is not open"
         self._spawn(self._report_progress())
         timeline = self.begin(LiveStage(self.cluster), self._send)
+        self._spawn(check_links(self.cluster, timeline.failures.append))
         await self.load()
         self.progress.enter("faults", self.experiment.duration_s)
         await timeline.run(self.experiment.timeline, self.experiment.duration_s)

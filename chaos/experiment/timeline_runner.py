@@ -102,7 +102,7 @@ class Timeline:
         self._duration_s = 0.0
         self.began_s = self.ended_s = stage.now()
         self.failures: list[str] = []
-        """Why actions could not be applied. Any entry makes the experiment invalid."""
+        """Why actions failed or had no effect. Any entry makes the experiment invalid."""
 
     async def run(self, actions: Sequence[Action], duration_s: float) -> None:
         """Execute the actions, wait until `duration_s`, and end the faults that remain.
