@@ -79,6 +79,10 @@ class ExperimentRun(Run):
             experiment.operations, options.host_ids, experiment.agents, experiment.path.parent
         )
         super().__init__(options, echo, workload)
+        # The results name the faults, but the timeline injects them.
+        faults = dict.fromkeys(action.kind for action in experiment.timeline)
+        names = ", ".join(name for name in faults if name not in ("heal", "start"))
+        self.options = replace(options, nemesis=names or options.nemesis)
         self.host_settings = experiment.hosts
         inserts = [one for one in experiment.operations if one.kind == "insert"]
         keys = experiment.duration_s * sum(one.rate * len(one.hosts) for one in inserts)

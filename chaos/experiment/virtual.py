@@ -21,6 +21,8 @@ from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.live.runner.runner import DOUBTS_MAX
 from quorate.chaos.live.runner.verdicts import Summary
 from quorate.chaos.mutants.catalogue import live_mutant, virtual_mutants
+from quorate.chaos.mutants.simulator_patches import FOLDER_BUGS
+from quorate.chaos.patches import changed
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual import run as simulator
 from quorate.chaos.virtual.garbage import collected_once
@@ -311,6 +313,8 @@ class _VirtualRun(ExperimentRun):
 def _injected(plant: str | None) -> AbstractContextManager[None]:
     if not plant:
         return nullcontext()
+    if plant in FOLDER_BUGS:
+        return changed(FOLDER_BUGS[plant])
     simulated = {mutant.name: mutant for mutant in virtual_mutants()}
     return (simulated.get(plant) or live_mutant(plant)[0]).injected()
 

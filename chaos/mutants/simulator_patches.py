@@ -15,9 +15,10 @@ from typing import Any
 
 from quorate.chaos.mutants.agents import FEW
 from quorate.chaos.mutants.mutant import mutant
-from quorate.chaos.mutants.raft import with_driver
+from quorate.chaos.mutants.raft import NO_STATE_FLUSH, LateJournal, with_driver
+from quorate.chaos.patches import Change
 from quorate.chaos.virtual import disk, machine, network
-from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
+from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder, VirtualStores
 from quorate.chaos.virtual.network import Link
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskImage
 from quorate.chaos.virtual.stores import settings
@@ -240,6 +241,23 @@ def keeps_its_actor(disk: MachineDisk, rng: Any) -> None:
     if log is not None and IDENTITY in log.tables["meta"]:
         disk.stores_log = DiskImage({"log": {}, "meta": {IDENTITY: log.tables["meta"][IDENTITY]}})
 
+
+def emptied_stores(kept: MachineDisk, scheduler: Any) -> VirtualStores:
+    kept.stores_log = kept.stores_state = None
+    return VirtualStores(kept, scheduler)
+
+
+def emptied_folder(kept: MachineDisk, *more: Any) -> VirtualFolder:
+    kept.wipe(random.Random(kept.folder_id))
+    return VirtualFolder(kept, *more)
+
+
+FOLDER_BUGS: dict[str, tuple[Change, ...]] = {
+    "acknowledges-before-fsync": ((disk, "Journal", LateJournal), NO_STATE_FLUSH),
+    "folder-dropped-at-start": ((machine, "VirtualFolder", emptied_folder),),
+    "stores-dropped-at-start": ((disk, "VirtualStores", emptied_stores),),
+}
+"""The simulated forms of the live bugs that patch the real data folder."""
 
 _mutant = partial(mutant, "group")
 

@@ -87,7 +87,7 @@ def availability_tips(rows: Mapping[Row, Sequence[Cell]], cells: Grid) -> list[s
         for (host, level), row in list(rows.items())[:ROWS_MAX]:
             share = row[bucket].share
             if share is not None and share < 1:
-                label = "waits" if not row[bucket].answered else units.percent(share)
+                label = "no answer" if not row[bucket].answered else units.percent(share)
                 each.append(f"{host} {level}: {label}")
         tips.append(" · ".join(each[:8]) or "all answers acknowledged")
     return tips

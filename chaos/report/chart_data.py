@@ -7,7 +7,7 @@ latency at its start, so that a call that waited through a fault appears where t
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from quorate.chaos.report.run_data import Call
@@ -111,7 +111,7 @@ class Cell:
     fail: int = 0
     unknown: int = 0
     waiting: bool = False
-    """A call was in flight through the whole bucket."""
+    """A call was in flight through the whole bucket, or the host was absent in its middle."""
 
     @property
     def answered(self) -> int:
@@ -143,8 +143,10 @@ def level_names(calls: Iterable[Call]) -> dict[str, str]:
     }
 
 
-def availability(calls: Sequence[Call], cells: Grid) -> dict[Row, list[Cell]]:
-    """Return the outcomes per bucket, sorted by host and level."""
+def availability(
+    calls: Sequence[Call], cells: Grid, absences: Mapping[str, Sequence[tuple[float, float]]]
+) -> dict[Row, list[Cell]]:
+    """Return the outcomes per bucket, sorted by host and level. An absent host makes no calls."""
     rows: dict[Row, list[Cell]] = {}
     names = level_names(calls)
     for call in calls:
@@ -152,6 +154,10 @@ def availability(calls: Sequence[Call], cells: Grid) -> dict[Row, list[Cell]]:
         row = rows.get((call.host, level))
         if row is None:
             row = rows[call.host, level] = [Cell() for _ in range(cells.count)]
+            for begin, end in absences.get(call.host, ()):
+                for bucket in range(cells.of(begin), cells.of(end) + 1):
+                    middle = (cells.begin(bucket) + cells.stop(bucket)) / 2
+                    row[bucket].waiting |= begin <= middle < end
         last = cells.of(call.last)
         for bucket in range(cells.of(call.start) + 1, last):
             row[bucket].waiting = True

@@ -32,6 +32,7 @@ CONDITIONS: dict[str, Condition] = {
 """The effect of a fault on its hosts. `degraded` hosts keep running with a disk, clock or
 drain fault.
 """
+ABSENT: tuple[Condition, ...] = ("down", "paused")
 CUT_KINDS = frozenset({"black_hole", "refused", "stalled", "cut"})
 """Link conditions that block all traffic, for events that name the condition."""
 

@@ -21,7 +21,7 @@ from typing import Any, Literal
 
 from quorate.chaos.report import units
 from quorate.chaos.report.costs import MEASURES, Cost, measure_costs
-from quorate.chaos.report.fault_spans import Fault, film
+from quorate.chaos.report.fault_spans import ABSENT, Fault, film
 from quorate.chaos.report.run_data import Call, RunData, calls_of, faults_of
 from quorate.consistency.check.history import History
 
@@ -160,7 +160,7 @@ def measure(
         groups.setdefault((call.level, kind_of(call.f)), []).append(call)
     stopped = [
         (frame.begin, frame.end, set(frame.hosts))
-        for frame in film([one for one in faults if one.condition in ("down", "paused")], end_s)
+        for frame in film([one for one in faults if one.condition in ABSENT], end_s)
     ]
     slowed = [
         (frame.begin, frame.end)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from quorate.chaos.report.chart_data import level_names, level_of, spread
-from quorate.chaos.report.fault_spans import Fault, sides, state_of
+from quorate.chaos.report.fault_spans import ABSENT, Fault, film, sides
 from quorate.chaos.report.run_data import Call
 
 RATE_BACK_PERCENT = 80
@@ -32,12 +32,17 @@ class SideCalls:
     level: str
     number: int
     """The number of the first of these faults."""
-    times: int = 0
+    occasions: set[int] = field(default_factory=set[int])
+    """The oldest active fault at each call, by its number."""
     made: int = 0
     during: int = 0
     """The number of calls acknowledged before the fault ended."""
     took: list[float] = field(default_factory=list[float])
     """The latency of each acknowledged call, in seconds."""
+
+    @property
+    def times(self) -> int:
+        return len(self.occasions)
 
     @property
     def ok(self) -> int:
@@ -54,29 +59,25 @@ def served(
 ) -> list[SideCalls]:
     """Summarize the first `SERVED_FAULTS_MAX` faults by name, side and level.
 
-    The sides follow from all faults that were active when a fault began.
+    A call counts once, for all the faults that were active when it began.
     """
     starts, names = [call.start for call in calls], level_names(calls)
     found: dict[tuple[str, tuple[str, ...], str], SideCalls] = {}
-    for fault in faults[:SERVED_FAULTS_MAX]:
-        end = fault.lasts_until(end_s)
-        running = [f for f in faults if f.begin <= fault.begin < f.lasts_until(end_s) or f is fault]
-        links, ill = state_of(running)
-        gone = {host for host, condition in ill.items() if condition in ("down", "paused")}
-        side_of = {host: tuple(side) for side in sides(hosts, links, gone) for host in side}
-        counted: set[int] = set()
-        for call in calls[bisect_left(starts, fault.begin) : bisect_right(starts, end)]:
+    for frame in film(faults[:SERVED_FAULTS_MAX], end_s):
+        if not frame.faults:
+            continue
+        name = " + ".join(sorted({fault.name for fault in frame.faults}))
+        end = min(fault.lasts_until(end_s) for fault in frame.faults)
+        gone = {host for host, condition in frame.hosts.items() if condition in ABSENT}
+        side_of = {host: tuple(side) for side in sides(hosts, frame.links, gone) for host in side}
+        for call in calls[bisect_left(starts, frame.begin) : bisect_left(starts, frame.end)]:
             side, level = side_of.get(call.host), names[level_of(call)]
             if side is None:
                 continue
-            one = found.get((fault.name, side, level))
-            if one is None:
-                most = 2 * len(side) > len(hosts) and not gone.intersection(side)
-                one = SideCalls(fault.name, side, most, level, fault.number)
-                found[fault.name, side, level] = one
-            if id(one) not in counted:
-                counted.add(id(one))
-                one.times += 1
+            most = 2 * len(side) > len(hosts) and not gone.intersection(side)
+            first = SideCalls(name, side, most, level, frame.faults[0].number)
+            one = found.setdefault((name, side, level), first)
+            one.occasions.add(frame.faults[0].number)
             one.made += 1
             if call.outcome == "ok" and call.took_s is not None:
                 one.took.append(call.took_s)

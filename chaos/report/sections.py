@@ -6,7 +6,7 @@ Each chart has a summary computed from the same data, which also mentions any sa
 from __future__ import annotations
 
 import statistics
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -144,18 +144,24 @@ def latency_section(record: RunData, cells: Grid) -> Markup:
 
 
 def who_section(record: RunData, cells: Grid) -> Markup:
-    rows = chart_data.availability([call for call in record.calls if call.f != "conflicts"], cells)
-    shares = {
-        row: (sum(c.ok for c in line), sum(c.answered for c in line)) for row, line in rows.items()
-    }
-    worst = min(shares, key=lambda row: shares[row][0] / max(1, shares[row][1]), default=None)
+    absences: dict[str, list[tuple[float, float]]] = defaultdict(list)
+    load_s = max((call.last for call in record.calls if not call.final), default=0.0)
+    for frame in fault_facts.film(record.faults, load_s):
+        for host, condition in frame.hosts.items():
+            absences[host] += [(frame.begin, frame.end)] * (condition in fault_facts.ABSENT)
+    calls = [call for call in record.calls if call.f != "conflicts"]
+    rows = chart_data.availability(calls, cells, absences)
+
+    def summary(row: chart_data.Row) -> tuple[float, str]:
+        ok, answered = sum(c.ok for c in rows[row]), sum(c.answered for c in rows[row])
+        absent_s = sum(end - begin for begin, end in absences[row[0]])
+        share = ok / max(1, answered) * (1 - (absent_s and absent_s / load_s))
+        why = f"{units.count(ok)} of {units.many(answered, 'call')} acknowledged"
+        why += f", and down or paused for {units.seconds(absent_s)}" if absent_s else ""
+        return share, f" Lowest availability: {row[0]} · {row[1]}, {units.percent(share)} ({why})."
+
     caption = "Each strip shows one host and level, filled to the share of acknowledged calls."
-    if worst:
-        ok, of = shares[worst]
-        caption += (
-            f" Lowest availability: {worst[0]} · {worst[1]}, {units.percent(ok / max(1, of))} of "
-            f"{units.many(of, 'call')}."
-        )
+    caption += min(map(summary, rows), default=(0, ""))[1]
     if len(rows) > availability_strips.ROWS_MAX:
         caption += f" Drawn: {availability_strips.ROWS_MAX} of {len(rows)} strips."
     chart = figure(
@@ -168,7 +174,7 @@ def who_section(record: RunData, cells: Grid) -> Markup:
                 ("works", "acknowledged"),
                 ("refusal", "refused"),
                 ("doubt", "unknown"),
-                ("wait", "only waiting"),
+                ("wait", "waiting or down"),
             ]
         ),
         tips=(availability_strips.availability_tips(rows, cells), cells),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +16,14 @@ import pytest
 from quorate.chaos.experiment.model import Action, Expectation, Experiment, Operation
 from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.live.runner.options import RunResult
+from quorate.chaos.mutants import catalogue
+from quorate.chaos.mutants.simulator_patches import FOLDER_BUGS
+from quorate.chaos.report import recovery
 from quorate.chaos.report.run_data import read_folder
+from quorate.chaos.report.run_list import run_of
+from quorate.chaos.report.sections import who_section
+from quorate.chaos.report.time_buckets import grid
+from quorate.hosts.datadir import folder as data_folder
 
 NAMES = ("east", "west", "north", "south", "centre")
 FAST = {"heartbeat_s": 0.1, "election_min_s": 0.4, "election_max_s": 0.6}
@@ -115,7 +123,11 @@ def test_a_seed_repeats_its_run_and_the_report_says_what_the_faults_mean(tmp_pat
 
 @pytest.mark.parametrize(
     ("plant", "level"),
-    [("S6", "strong"), ("updates-skipped", "eventual"), ("updates-skipped", "crdt")],
+    [
+        *(("S6", "strong"), ("acknowledges-before-fsync", "strong")),
+        *(("folder-dropped-at-start", "strong"), ("stores-dropped-at-start", "eventual")),
+        *(("updates-skipped", "eventual"), ("updates-skipped", "crdt")),
+    ],
 )
 def test_an_injected_bug_is_caught_as_a_lost_write(tmp_path: Path, plant: str, level: str) -> None:
     writes = (Operation("write", level, NAMES[:3], rate=20, store=level, keys=100),)
@@ -124,6 +136,28 @@ def test_an_injected_bug_is_caught_as_a_lost_write(tmp_path: Path, plant: str, l
     assert result.verdict == "broken", result.text()
     assert "lost-write" in result.verdicts[0].kinds, result.text()
     assert result.expectations[0]["verdict"] == "broken"
+
+
+def test_each_bug_in_the_real_data_folder_has_a_simulated_form() -> None:
+    simulated = {mutant.name for mutant in catalogue.virtual_mutants()}
+    assert FOLDER_BUGS.keys() == {
+        name
+        for name, (mutant, _) in catalogue.LIVE_MUTANTS.items()
+        if name not in simulated and any(owner is data_folder for owner, _, _ in mutant.changes)
+    }
+
+
+def test_the_report_counts_each_call_once_and_a_dead_host_as_unavailable(tmp_path: Path) -> None:
+    writes = (Operation("insert", "eventual", NAMES[:3], rate=10, store="eventual"),)
+    kill = Action("kill", 3, 5, ("followers",))
+    record = read_folder(run(experiment(tmp_path, 3, 12, kill, operations=writes)).folder)
+    begin, end = record.faults[0].begin, max(fault.end for fault in record.faults)
+    rows = recovery.served(record.calls, record.faults, record.hosts, record.end_s)
+    assert sum(row.made for row in rows) == sum(begin <= c.start < end for c in record.calls) > 0
+    assert {(row.fault, row.times) for row in rows} == {("kill", 1)}
+    shown = re.search(r"availability: .*?, ([\d.]+)", who_section(record, grid(record.end_s)))
+    assert 50 < float(shown[1]) < 62
+    assert run_of(record.name, record.run).nemesis == "kill"
 
 
 def test_a_fault_that_cannot_be_applied_makes_the_run_invalid(tmp_path: Path) -> None:

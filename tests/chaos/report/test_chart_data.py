@@ -104,9 +104,9 @@ def test_a_host_that_waits_is_not_idle_and_not_served() -> None:
         call("b/2", 0.95, 0.96, "fail"),
         call("b/3", 0.9, 0.97, level="local"),
     ]
-    rows = chart_data.availability(calls, grid(1.0, buckets_max=10))
+    rows = chart_data.availability(calls, grid(1.0, buckets_max=10), {"a": [(0.48, 0.72)]})
     assert list(rows) == [("a", "read"), ("b", "local"), ("b", "read")]
-    assert [cell.share for cell in rows["a", "read"]] == [1.0, *[None] * 9]
+    assert [cell.share for cell in rows["a", "read"]] == [1.0, *[None] * 4, 0, 0, *[None] * 3]
     assert [cell.share for cell in rows["b", "read"]] == [None, *[0.0] * 9]
     assert [cell.waiting for cell in rows["b", "read"]][1:8] == [True] * 7
     assert rows["b", "local"][9].share == 1.0
