@@ -60,6 +60,7 @@ class ReplicaComponents:
         config: ReplicaConfig | None = None,
         mark: str = "",
         restored: bool = False,
+        is_behind: bool = False,
     ) -> None:
         self.host_id = host_id
         self.config = config = config or ReplicaConfig()
@@ -129,7 +130,7 @@ class ReplicaComponents:
             on_flushed=self._on_flushed,
             on_fatal=self._on_fatal,
         )
-        self.identity = Identity(log, self.log, rng, mark, restored=restored)
+        self.identity = Identity(log, self.log, rng, mark, restored=restored, is_behind=is_behind)
         self.assembler = UpdateAssembler(config.parts_bytes_max)
         self.exchange = ExchangeStates(self)
         self.rescans = Rescans(self)

@@ -20,6 +20,7 @@ from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import Vector, vector_from
+from quorate.consistency.ring.ports import COPY, EMPTY
 from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.storage.engine import LogEngine
@@ -30,14 +31,26 @@ from quorate.core.storage.state_store import StateStore
 
 IDENTITY = b"identity"
 MARK = b"mark"
+REFILL = b"refill"
 ACTOR_BITS = 52
 
 
 class Identity:
-    """Loads the actor at startup, and replaces it if it is unsafe to reuse."""
+    """Loads the actor at startup, and replaces it if it is unsafe to reuse.
+
+    It also records that the replica needs a refill. `is_behind` says that the rest of the data
+    folder is new or a copy.
+    """
 
     def __init__(
-        self, engine: LogEngine, log: RedoLog, rng: random.Random, mark: str, *, restored: bool
+        self,
+        engine: LogEngine,
+        log: RedoLog,
+        rng: random.Random,
+        mark: str,
+        *,
+        restored: bool,
+        is_behind: bool,
     ) -> None:
         self._engine = engine
         self._log = log
@@ -55,18 +68,27 @@ class Identity:
         is_copy = restored or (bool(mark) and marked not in (None, mark.encode()))
         self.is_new = body is None or self.volatile or is_copy
         """Whether the actor was drawn at this start, so that no host can have updates of it."""
+        self.refill = recorded = (log.meta(REFILL) or b"").decode()
+        if not recorded and (is_behind or is_copy):
+            self.refill = EMPTY if body is None else COPY
         if self.is_new:
             self._become(self.draw())
             self.volatile = False
-        elif marked is not None or not mark:
+        elif (marked is not None or not mark) and self.refill == recorded:
             return
         writer = engine.writer()
         if writer is None:
             raise InvariantBroken("the replica's log is busy before it was opened")
         writer.put(META, IDENTITY, self._encode())
+        writer.put(META, REFILL, self.refill.encode())
         if mark:
             writer.put(META, MARK, mark.encode())
         engine.commit_blocking()
+
+    def end_refill(self) -> None:
+        """Record with the log's next commit that the replica has its keys."""
+        self.refill = ""
+        self._log.put_meta(REFILL, b"")
 
     def draw(self) -> int:
         """Return a random actor that nobody has used."""

@@ -298,6 +298,15 @@ class StoreReplica(ReplicaComponents):
         """Return whether a call or an active agent needs this host's copy of the partition."""
         return self.key_states.store(store).in_use(partition, self.now())
 
+    @property
+    def refill(self) -> str:
+        """Why this host must fetch the keys that it already owns; see `ring.ports`."""
+        return self.identity.refill
+
+    def end_refill(self) -> None:
+        """Record that this host has fetched them."""
+        self.identity.end_refill()
+
     def load_absent(self) -> Any:
         """Return the value last given to `save_absent`, or None."""
         return self.flusher.load(ABSENT)

@@ -25,6 +25,9 @@ OnSynced = Callable[[bool, list[Report]], None]
 class RebalancerHooks:
     """The callbacks from a rebalancer to its host. They must not raise."""
 
+    is_behind = False
+    """Whether the data folder is new or a copy, and may lack the ring and the definitions."""
+
     def on_ready(self, epoch: int) -> None:
         """This host has all shards gained under this ring, and should tell the coordinator."""
 

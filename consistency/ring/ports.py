@@ -9,6 +9,9 @@ from quorate.consistency.merkle.ports import Replica
 from quorate.consistency.ring.placement import Ring
 from quorate.core.errors import UsageError
 
+EMPTY = "empty"
+COPY = "copy"
+
 
 class RebalancePort(Replica, Protocol):
     """A store replica as the rebalancer sees it."""
@@ -21,6 +24,18 @@ class RebalancePort(Replica, Protocol):
     @property
     def busy(self) -> bool:
         """Whether so much is unflushed that periodic exchanges should be postponed."""
+        ...
+
+    @property
+    def refill(self) -> str:
+        """Why this host must fetch the keys that it already owns, or "" if it has them.
+
+        The replica began `EMPTY` in an existing group, or is a `COPY` that may be old.
+        """
+        ...
+
+    def end_refill(self) -> None:
+        """Record that this host has fetched them."""
         ...
 
     def buried(self) -> Mapping[int, int]:

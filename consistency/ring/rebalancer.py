@@ -98,9 +98,8 @@ class Rebalancer:
             raise Malformed("invalid key transfer message")
         if not 0 <= epoch <= EPOCH_MAX_RINGS:
             raise Malformed("a ring's epoch is an integer from 0 to 2**53")
-        self.acquisition.on_rescanned(
-            peer, epoch, missing_shards.from_plain(message.get("orphans", {}))
-        )
+        orphans = missing_shards.from_plain(message.get("orphans", {}))
+        self.acquisition.on_rescanned(peer, epoch, orphans, str(message.get("refill", "")))
 
     def sync_needed(self, peer: str) -> None:
         """Schedule repair, because the log of `peer` no longer has updates that this host needs."""
@@ -144,8 +143,9 @@ class Rebalancer:
 
     def rescan_fields(self) -> dict[str, Any]:
         """Return what a new owner must learn along with this host's `rescanned` message."""
-        orphans = self.acquisition.absent.orphans
-        return {"orphans": missing_shards.to_plain(orphans)} if orphans else {}
+        orphans = missing_shards.to_plain(self.acquisition.absent.orphans)
+        fields = {"orphans": orphans, "refill": self._context.data.refill}
+        return {name: value for name, value in fields.items() if value}
 
     def report(self) -> HostReport:
         """Return the status to send to the coordinator every second and after `hooks.on_ready`."""

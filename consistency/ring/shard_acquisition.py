@@ -8,6 +8,9 @@ ring and has pushed its log again (`rescan`), and this host has then compared th
 reachable former owner. The order matters, because an update made under the old ring may exist only
 on former owners. A member that is unreachable for `dead_after_s` is not waited for; `AbsentMembers`
 records what may be missing because of that.
+
+A host whose folder is empty or a copy *refills*: it takes over all of its shards in the same way,
+from their other owners. It does not wait for unreachable members, unless they have the only copies.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.missing_shards import NO_SHARDS, AbsentMembers, ByMember
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring, Shard
+from quorate.consistency.ring.ports import EMPTY
 
 
 class ShardAcquisition:
@@ -34,6 +38,8 @@ class ShardAcquisition:
         """The members that still have to push their log again."""
         self._inherited: ByMember = {}
         """The shards that their former owners have reported as orphaned."""
+        self._refills: dict[str, str] = {}
+        """The `RebalancePort.refill` of each member that has pushed its log again."""
         self._asked_at: dict[str, float] = {}
         self._running: set[str] = set()
         self._helped: set[str] = set()
@@ -58,8 +64,17 @@ class ShardAcquisition:
             return frozenset()
         held = placement.held(host, replicas)
         if replicas not in self._numbers:
-            return held - placement.gained(host, replicas)
+            return held - self._wanted(placement, replicas)
         return frozenset(p for p in held if (replicas, p) not in self._pending)
+
+    def _wanted(self, placement: Placement, replicas: int) -> frozenset[int]:
+        """Return the partitions that this host must fetch under this ring."""
+        partitions = placement.held if self._context.data.refill else placement.gained
+        return partitions(self._context.host_id, replicas)
+
+    def has_intact_peer(self) -> bool:
+        """Return whether a reachable member is known to need no refill itself."""
+        return any(self._refills.get(peer) == "" for peer in self._context.up)
 
     @property
     def done(self) -> bool:
@@ -81,7 +96,7 @@ class ShardAcquisition:
         self._add_replica_counts(placement)
         self._everyone = self._all_members(ring)
         self._members = set(self._everyone)
-        for collection in (self._asked_at, self._retry_at):
+        for collection in (self._asked_at, self._retry_at, self._refills):
             collection.clear()
         self._helped.clear()
         self._compared.clear()
@@ -90,11 +105,26 @@ class ShardAcquisition:
         self.moves += bool(self._pending)
         self.work()
 
+    def on_caught_up(self) -> None:
+        """Plan the refill under the current ring. A host that it does not name needs none."""
+        context, placement = self._context, self._context.placement
+        if not context.data.refill:
+            return
+        ring = Ring(0, ()) if placement is None else placement.ring
+        if context.host_id not in (*ring.hosts, *(ring.before or ())):
+            self._end_refill()
+        if placement is not None:
+            self.on_ring(placement)
+
+    def _end_refill(self) -> None:
+        self._context.data.end_refill()
+        self._ready.clear()
+        self._context.hooks.on_ready(self._epoch)
+
     def _add_replica_counts(self, placement: Placement) -> None:
         """Plan the shards of replica counts that are new, as happens when a store is defined."""
-        host = self._context.host_id
         numbers = self._context.numbers_of_replicas() - self._numbers
-        fresh = frozenset((n, p) for n in numbers for p in placement.gained(host, n))
+        fresh = frozenset((n, p) for n in numbers for p in self._wanted(placement, n))
         self._numbers |= numbers
         self._pending |= fresh
         self._ready.clear()
@@ -130,19 +160,21 @@ class ShardAcquisition:
         hosts = self._context.members.union(ring.hosts, ring.before or ())
         return hosts - {self._context.host_id}
 
-    def on_rescanned(self, peer: str, epoch: int, orphans: ByMember) -> None:
+    def on_rescanned(self, peer: str, epoch: int, orphans: ByMember, refill: str) -> None:
         """Note that `peer` has pushed its log again under the ring of `epoch`.
 
         Args:
             peer: The member that answered.
             epoch: The ring that the answer is for.
             orphans: The shards that are orphaned on `peer`. They stay orphaned if they move here.
+            refill: The `RebalancePort.refill` of `peer`.
         """
         if epoch != self._epoch:
             return
         for member, shards in orphans.items():
             self._inherited[member] = self._inherited.get(member, NO_SHARDS) | shards
         self._members.discard(peer)
+        self._refills[peer] = refill
         self.absent.on_spoke(peer)
         self.work()
 
@@ -164,6 +196,8 @@ class ShardAcquisition:
         context, placement = self._context, self._context.placement
         if not context.running or placement is None or placement.ring.epoch != self._epoch:
             return
+        if context.hooks.is_behind:
+            return
         if not context.numbers_of_replicas() <= self._numbers:
             self._add_replica_counts(placement)
         if self._pending or self.absent:
@@ -173,6 +207,8 @@ class ShardAcquisition:
             self._sync()
         if self._finished():
             self._finish()
+        if context.data.refill and self.done:  # so the records of absent members are on disk
+            self._end_refill()
 
     def _ask_again(self) -> None:
         now = self._context.clock.monotonic()
@@ -183,6 +219,8 @@ class ShardAcquisition:
                 self._asked_at[member] = now + self._context.config.rescan_retry_s
 
     def _everyone_spoke(self) -> bool:
+        if self._context.data.refill:
+            return self._members.isdisjoint(self._context.up)
         return all(self._context.is_gone(member) for member in self._members)
 
     def _sources(self) -> ByMember:
@@ -193,6 +231,7 @@ class ShardAcquisition:
             for replicas, partition in sorted(self._pending):
                 for peer in placement.former(partition, replicas):
                     found.setdefault(peer, set()).add((replicas, partition))
+        found.pop(self._context.host_id, None)
         return {peer: frozenset(shards) for peer, shards in found.items()}
 
     def _sync(self) -> None:
@@ -214,11 +253,11 @@ class ShardAcquisition:
         context, placement, epoch = self._context, self._context.placement, self._epoch
         if placement is None:
             return
-        host, pending = context.host_id, self._pending
+        pending = self._pending
 
         def parts(replicas: int) -> frozenset[int]:
-            gained = placement.gained(host, replicas)
-            return frozenset(p for p in gained if peer in placement.former(p, replicas))
+            wanted = self._wanted(placement, replicas)
+            return frozenset(p for p in wanted if peer in placement.former(p, replicas))
 
         def done(complete: bool, reports: list[Report]) -> None:
             self._running.discard(peer)
@@ -236,8 +275,14 @@ class ShardAcquisition:
         context.sync(peer, parts, done)
 
     def _orphans(self, sources: ByMember) -> frozenset[Shard]:
-        """Return the pending shards that were compared with no former owner."""
-        return self._pending.difference(*(sources[p] for p in sources if p in self._compared))
+        """Return the pending shards that were compared with no former owner that had them."""
+        holders = (peer for peer in self._compared if self._refills.get(peer) != EMPTY)
+        return self._pending.difference(*(sources.get(peer, NO_SHARDS) for peer in holders))
+
+    def _awaited(self, sources: ByMember) -> ByMember:
+        """Return the uncompared former owners, each with the shards that only they may have."""
+        orphans = self._orphans(sources)
+        return {p: sources[p] & orphans for p in sources if p not in self._compared}
 
     def _finished(self) -> bool:
         if self._reported_epoch == self._epoch:
@@ -246,17 +291,18 @@ class ShardAcquisition:
             return True
         if not self._everyone_spoke():
             return False
-        sources = self._sources()
-        if any(peer in self._context.up and peer not in self._compared for peer in sources):
+        awaited = self._awaited(self._sources())
+        if not self._context.up.isdisjoint(awaited):
             return False
-        if not self._orphans(sources):
-            return True
-        return all(self._context.is_gone(peer) for peer in sources if peer not in self._compared)
+        return not any(awaited.values()) or all(map(self._context.is_gone, awaited))
 
     def _finish(self) -> None:
         sources = self._sources()
-        lost = self._orphans(sources)
-        if partitions := len({partition for _, partition in lost}):
+        awaited = self._awaited(sources)
+        absent = NO_SHARDS.union(*awaited.values())
+        if self._context.data.refill == EMPTY:
+            self._report_loss(self._orphans(sources) - absent)
+        if partitions := len({partition for _, partition in absent}):
             self.given_up += partitions
             self._context.hooks.on_problem(
                 f"no former owner of {partitions} of {PARTITIONS} partitions is reachable: data "
@@ -266,7 +312,7 @@ class ShardAcquisition:
         if self._context.hooks.has_kept_data(self._context.host_id):  # it has what the others miss
             inherited -= self._inherited.get(self._context.host_id, NO_SHARDS)
         orphans = {
-            member: sources.get(member, NO_SHARDS) & lost
+            member: awaited.get(member, NO_SHARDS)
             | self._inherited.get(member, NO_SHARDS) & inherited
             for member in sorted({*sources, *self._inherited} - {self._context.host_id})
         }
@@ -275,6 +321,15 @@ class ShardAcquisition:
         self._ready.clear()
         self._reported_epoch = self._epoch
         self._context.hooks.on_ready(self._epoch)
+
+    def _report_loss(self, shards: frozenset[Shard]) -> None:
+        """Name the stores with shards that existed only on lost disks, and are empty now."""
+        counts = {replicas for replicas, _ in shards}
+        if names := sorted(name for name, n in self._context.data.stores().items() if n in counts):
+            self._context.hooks.on_problem(
+                f"no other host had a copy of this host's keys in the stores {', '.join(names)}: "
+                "if an earlier data folder had any, they are lost unless a backup has them"
+            )
 
     def statistics(self) -> dict[str, object]:
         return {

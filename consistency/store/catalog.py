@@ -22,11 +22,17 @@ from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
 from quorate.core.group.submitter import Applied
 from quorate.core.group.txn import Get, Then
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import is_failed
 from quorate.core.retry import OutcomeTracker
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"
+
+
+def has_definitions(machine: Machine) -> bool:
+    """Return whether the group has ever defined a store."""
+    return bool(machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=1))
 
 
 class Catalog:
@@ -114,6 +120,11 @@ class Catalog:
         """Return the definition in this host's copy of the group's state, if any."""
         row = self._group.machine.kv_get(KEY_PREFIX + name, NAMESPACE)
         return None if row is None else _definition(name, record_of(row).value)
+
+    def defined_at(self, name: str) -> int:
+        """Return the revision of a store's definition, or 0 if this host does not know it."""
+        row = self._group.machine.kv_get(KEY_PREFIX + name, NAMESPACE)
+        return 0 if row is None else row.mod_revision
 
     def refresh(self, merges: Callable[[str], Any]) -> list[StoreDef]:
         """Adopt the definitions that other hosts have made, and return the new ones.

@@ -17,6 +17,7 @@ from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Ring
+from quorate.consistency.ring.ports import COPY
 from quorate.consistency.store.admission import StoreBacklog
 from quorate.consistency.store.catalog import NAMESPACE, Catalog
 from quorate.consistency.store.forwarded_writes import ForwardedWrites
@@ -28,7 +29,14 @@ from quorate.consistency.store.strong_changes import StrongChanges
 from quorate.consistency.store.waits import DurableQueue, MakeFuture, Notifier, ReplicationWaitQueue
 from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.errors import InvariantBroken, QuorateError, Stopped, Timeout, Unavailable
+from quorate.core.errors import (
+    InvariantBroken,
+    QuorateError,
+    StaleReplica,
+    Stopped,
+    Timeout,
+    Unavailable,
+)
 from quorate.core.group.failure_rules import Failure, ending_error
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
@@ -133,6 +141,8 @@ class StoreContext(ReplicaHooks):
         """Requests anti-entropy with a peer whose log lacks updates that this host needs."""
         self.ready: Callable[[int, int], bool] = lambda partition, replicas: True
         """(partition, replica count): whether this host has all of that shard."""
+        self.can_forward: Callable[[], bool] = lambda: False
+        """Whether a host that has its keys can answer for this one during a refill."""
         self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
         """The members that were unreachable when a shard moved here. Their data may be missing."""
         self.orphaned_by: Callable[[int, int], frozenset[str]] = _all_heard
@@ -267,9 +277,26 @@ class StoreContext(ReplicaHooks):
             listener()
         self.notification.notify()
 
+    def lacks_keys(self) -> bool:
+        """Return whether this host must not answer from its replica before its refill has ended.
+
+        A copy that is cut off is no worse than any other replica in a minority.
+        """
+        refill = self.replica.refill
+        return bool(refill) and not (refill == COPY and self.context.cut_off())
+
+    def refill_error(self) -> StaleReplica:
+        """Return the refusal of a call that needs the keys which this host lacks."""
+        return StaleReplica(
+            f"host {self.host_id!r} started with an empty or copied data folder, and has not "
+            "fetched its keys yet; nothing was changed. Use another host, and start those that are "
+            "down. If they are lost, run `quorate member remove --force`, or `quorate recover` on "
+            "a surviving folder if no majority is left"
+        )
+
     def whole(self, replicas: int) -> bool:
         """Return whether this host has every key of a store with this replica count."""
-        if self.placement is None:
+        if self.placement is None or self.replica.refill:
             return False
         ring = self.placement.ring
         for partition in range(PARTITIONS):
@@ -296,11 +323,11 @@ class StoreContext(ReplicaHooks):
         if self.placement is None:
             return self.me
         now = self.placement.owners(partition, replicas)
-        if self.placement.ring.before is None:
-            if self.host_id not in now or self.ready(partition, replicas):
-                return now
-            return tuple(host for host in now if host != self.host_id) or now
         then = self.placement.former(partition, replicas)
+        if self.lacks_keys():
+            then = tuple(host for host in then if host != self.host_id) or then
+        if self.placement.ring.before is None:
+            return then
         homes = tuple(host for host in now if host in then) or then
         if self.host_id in now and self.host_id not in homes and self.ready(partition, replicas):
             return (*homes, self.host_id)

@@ -118,6 +118,17 @@ class Keyspace:
     def is_home(self, key: str) -> bool:
         return self.whole or self.plane.host_id in self.homes(key)
 
+    def holders(self, key: str) -> tuple[str, ...]:
+        """Return the hosts that `wait_for` can count: also this one while it fetches its keys."""
+        plane, homes = self.plane, self.homes(key)
+        if (
+            plane.host_id not in homes
+            and plane.replica.refill
+            and plane.replica.owns(self.name, key)
+        ):
+            return (*homes, plane.host_id)
+        return homes
+
     def reachable_owners(self, key: str, first: str = "") -> list[str]:
         """Return the other owners in the order in which to ask them.
 
@@ -138,9 +149,10 @@ class Keyspace:
             return []
         partition = plane.replica.partition_of(self.name, key)
         hosts = plane.orphaned_by(partition, self.definition.replicas)
-        if hosts and (created_at := plane.created_at.get(self.name)):
+        if hosts:
             # A host that left the ring before the key was created never had it.
-            revision, left = created_at(key), departures(plane.group)
+            created_at, left = plane.created_at.get(self.name), departures(plane.group)
+            revision = created_at(key) if created_at else plane.catalog.defined_at(self.name)
             earlier = {host for host in left if left[host].revision < revision}
             hosts -= earlier.difference(plane.placement.ring.hosts)
         return sorted(hosts)
@@ -267,8 +279,17 @@ class Keyspace:
             )
 
     def refuse_orphaned(self, key: str) -> None:
-        """Raise `StaleReplica` if this owner must not serve a key without its absent copies."""
-        if self.name in self.plane.created_at and (hosts := self.absent_holders(key)):
+        """Raise `StaleReplica` if this owner must not serve a key without its absent copies.
+
+        A plain value that was written since replaces theirs, unless it is part of an agent's state.
+        """
+        hosts = self.absent_holders(key)
+        if not hosts:
+            return
+        is_unknown = self.crdt(key) is not None or self.view(key).version is None
+        if self.name in self.plane.created_at or (
+            is_unknown and self.plane.has_weak_writes(self.name)
+        ):
             raise StaleReplica(
                 f"every copy of this state is on hosts that are unreachable ({', '.join(hosts)}). "
                 "Start one of them. If they are lost, remove them with `quorate member remove "

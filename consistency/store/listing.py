@@ -97,7 +97,8 @@ class Listing:
         while True:
             pages = dict(await plane.gather(map(ask, plane.nearest(plane.replica.others()))))
             silent = [peer for peer in plane.replica.others() if peer not in pages]
-            if not is_strong or len(silent) < core.definition.replicas:
+            lacks_keys = plane.lacks_keys()
+            if not (is_strong or lacks_keys) or len(silent) + lacks_keys < core.definition.replicas:
                 return list(pages.values())
             never_answered -= pages.keys()
             await wait_for_owners(plane, until, f"{core.called}s", sorted(never_answered) or silent)

@@ -144,7 +144,7 @@ def wanted(
     if wait_for > 1:
         if not durable:
             raise UsageError(f"{what}: wait_for= counts disks, so it requires durable=True")
-        homes = core.homes(key)
+        homes = core.holders(key)
         if wait_for > len(homes):
             raise NotCommitted(
                 f"{what}: wait_for={wait_for}, but its owners are only {', '.join(homes)}; nothing "

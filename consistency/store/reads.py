@@ -8,7 +8,6 @@ heartbeats or another host's clock.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -178,21 +177,25 @@ class Reads:
     async def _local(self, key: str, until: float) -> ReadResult:
         core, plane = self._core, self._plane
         if core.is_home(key):
+            core.refuse_orphaned(key)
             return ReadResult(core.view(key), plane.host_id)
         await core.wait_for_owner(key, until)
         past = core.after_own_update(key, NO_PAST)
         level: ReadLevel = "session" if past.vector else "local"
         # If this host's own update does not arrive there soon, its copy is the better answer.
         share_s = MAX_WAIT_S * 4 if past.vector else plane.left(until)
-        with suppress(Unavailable):
+        try:
             read = partial(self._there, key, level, past, share_s, until)
             return await first_answer(plane, plane.nearest(core.homes(key)), read)
-        view = core.view(key)
-        if view.version is None:
-            raise StaleReplica(
-                f"{core.what(key)}: none of its owners {', '.join(core.homes(key))} can be "
-                "reached, and this host has no copy"
-            )
+        except Unavailable as error:
+            view = core.view(key)
+            if plane.lacks_keys():
+                raise plane.refill_error() from error
+            if view.version is None:
+                raise StaleReplica(
+                    f"{core.what(key)}: none of its owners {', '.join(core.homes(key))} can be "
+                    f"reached, and this host has no copy ({error})"
+                ) from error
         return ReadResult(view, plane.host_id)
 
     # --- session and bounded ----------------------------------------------------------------------
@@ -227,7 +230,7 @@ class Reads:
                 return await first_answer(plane, plane.nearest(core.homes(key), first), read)
             except Unavailable as error:
                 last = error
-                if core.name in plane.created_at and isinstance(error, StaleReplica):
+                if not home and isinstance(error, StaleReplica):
                     here = error  # an owner's reason, which names the hosts to start
             plane.check()
             if not plane.left(until) or (isinstance(level, Bounded) and self._unreachable()):

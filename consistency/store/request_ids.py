@@ -130,8 +130,11 @@ class RequestIds:
         if plane.replica.announcements.is_used(name):
             ids = await self._ready(name, core.definition.replicas, wanted.until)
             wait_s = min(OWNER_WAIT_S, plane.left(wanted.until) * OWNER_WAIT_RATIO)
-            with suppress(Unavailable):
-                await rpc.fetch(ids, id_key, plane.until(wait_s))
+            if plane.lacks_keys():  # the first attempt may have been made on this host's lost disk
+                await rpc.fetch(ids, id_key, wanted.until)
+            else:
+                with suppress(Unavailable):
+                    await rpc.fetch(ids, id_key, plane.until(wait_s))
 
     def known(self, core: Keyspace, key: str, request_id: str) -> bool:
         """Return whether this host has the ID, without creating the store of IDs."""

@@ -79,9 +79,9 @@ class StoreComponents:
         self.local = LocalLayer()
         self.logs = Logs()
         self.agreed = False
-        """Whether the group has confirmed this host's definition of the store."""
+        """Whether the group has confirmed this host's definition, and no refill is running."""
         self.ready: Callable[[float], Any] = _nothing
-        """Every call awaits this until `agreed` is set. Raises `ConfigError`."""
+        """Every call awaits this until `agreed` is set. Raises `ConfigError`, `StaleReplica`."""
 
 
 async def _nothing(until: float) -> None:

@@ -27,7 +27,7 @@ from quorate.consistency.store.listing import KEYS_LIMIT_MAX_KEYS, Listing
 from quorate.consistency.store.merge_functions import check_merge, semantic_merge
 from quorate.consistency.store.options import Defaults
 from quorate.consistency.store.purge import purge_deleted
-from quorate.consistency.store.reads import Reads
+from quorate.consistency.store.reads import CHECK_AGAIN_S, Reads
 from quorate.consistency.store.request_ids import RequestIds
 from quorate.consistency.store.rpc import StoreRpc, past_of, wanted_of
 from quorate.consistency.store.session import Session
@@ -171,7 +171,15 @@ class HostStores:
             self.plane.notification.notify()
         if parts.core.definition is not agreed:  # every `host.store(name)` comes here
             parts.core.redefine(agreed)
-        parts.agreed = self.plane.placement is not None and agreed.name not in self._refused
+        parts.agreed = self._is_agreed(agreed.name) and not self.plane.replica.refill
+
+    def _is_agreed(self, name: str) -> bool:
+        plane = self.plane
+        return (
+            plane.placement is not None
+            and name in plane.catalog.agreed
+            and name not in self._refused
+        )
 
     async def _ask(self, declared: StoreDef) -> None:
         """Register the store with the group, retrying until the group answers."""
@@ -203,9 +211,10 @@ class HostStores:
     async def _ready(self, parts: StoreComponents, until: float) -> None:
         """Wait for the store's definition and the ring, or else use the provisional definition."""
         plane, name = self.plane, parts.core.name
+        await self._wait_for_keys(parts.core, until)
 
         def settled() -> bool:
-            return parts.agreed or name in self._refused or parts.core.is_deleted
+            return self._is_agreed(name) or name in self._refused or parts.core.is_deleted
 
         if not settled() and not plane.context.cut_off():
             now = plane.clock.monotonic()
@@ -219,6 +228,19 @@ class HostStores:
             raise self._refused[name]
         if name not in plane.catalog.agreed and not parts.core.is_deleted:
             plane.replica.define(parts.core.definition, agreed=False)
+
+    async def _wait_for_keys(self, core: Keyspace, until: float) -> None:
+        """During a refill, wait until others can answer for this host. Raises `StaleReplica`."""
+        plane = self.plane
+        if plane.replica.refill:
+            await plane.context.stays_cut_off(until)
+        while plane.lacks_keys():
+            if core.definition.replicas > 1 and plane.can_forward() and not plane.context.cut_off():
+                return
+            if not plane.left(until):
+                raise plane.refill_error()
+            await plane.notification.wait(min(until, plane.clock.monotonic() + CHECK_AGAIN_S))
+            plane.check()
 
     async def _of_the_system(self, name: str, replicas: int, until: float) -> Keyspace:
         self.store(name, replicas=replicas, resolver="lww", consistency="eventual")
@@ -235,7 +257,9 @@ class HostStores:
         parts = self._parts.get(name)
         if parts is None and self.plane.catalog.peek(name) is None:
             return None
-        return await self.forward.versions((parts or self._asked_for(name)).core, check_key(key))
+        core = (parts or self._asked_for(name)).core
+        await self._wait_for_keys(core, self.plane.until(None))
+        return await self.forward.versions(core, check_key(key))
 
     def session(self, token: bytes | None = None) -> Session:
         session = Session(self.plane.keyring, token)
@@ -270,7 +294,7 @@ class HostStores:
     def _on_placement(self) -> None:
         for name, parts in self._parts.items():
             parts.core.place()
-            parts.agreed = name in self.plane.catalog.agreed and name not in self._refused
+            parts.agreed = self._is_agreed(name) and not self.plane.replica.refill
 
     # --- requests from other hosts ----------------------------------------------------------------
 
@@ -316,6 +340,8 @@ class HostStores:
         had all of them.
         """
         plane = self.plane
+        if plane.lacks_keys():
+            raise NotCommitted(str(plane.refill_error()))  # so that the peer tries another owner
         if plane.placement is None:
             wait_until = plane.clock.monotonic() + PROVISIONAL_AFTER_S
             if not await plane.notification.until(lambda: plane.placement is not None, wait_until):

@@ -276,6 +276,8 @@ class Writes:
                 actor, seq, _ = write.version
                 past = past._replace(vector=joined(dict(past.vector), {actor: seq}))
             await self._forward.fetch(core, key, wanted.until, past)
+            if wanted.request_id:
+                await self._requests.fetch(core, key, wanted, self._forward)
             await self.caught_up(key, wanted.after, wanted.until)
         if wanted.request_id and await self._requests.find(core, key, wanted) is not None:
             return await self.make_here(key, made_before, wanted)
@@ -410,6 +412,8 @@ class Writes:
             receipt = await self._forward.write(core, key, call, wanted)
             if receipt is not None:
                 return receipt
+            if self._plane.lacks_keys():  # it may have lost the request ID, or a set's elements
+                raise self._plane.refill_error()
         reached = core.is_home(key) or bool(self._plane.nearest(core.homes(key)))
         await self.caught_up(key, wanted.after, wanted.until)
         if not reached and self._plane.nearest(core.homes(key)):
@@ -430,8 +434,7 @@ class Writes:
             return
         core.refuse_orphaned(key)
         shard = plane.replica.partition_of(core.name, key), core.definition.replicas
-        unknown = core.absent_holders(key) and core.view(key).version is None
-        if unknown or core.may_miss(key, past):
+        if core.may_miss(key, past):
             raise StaleReplica(
                 f"{core.what(key)}: its value may exist only on hosts that are unreachable "
                 f"({', '.join(sorted(plane.unheard(*shard)))}). Start them, or remove them from "

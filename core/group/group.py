@@ -105,6 +105,8 @@ class Group:
         """Why this host cannot keep up with the log, or "" if it can."""
         self.is_paused = False
         """Whether background work waits until an operator resumes this restored cluster."""
+        self.is_new = False
+        """Whether this host began with an empty folder, and has never had the group's state."""
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()
@@ -235,11 +237,12 @@ class Group:
     async def read_point(self, level: str, timeout: float | None) -> Machine:
         """Return the state machine once it can serve a read at this level.
 
-        `level` is "linearizable", or "local" for an immediate and possibly stale read.
+        `level` is "linearizable", or "local" for a possibly stale read. That is immediate, unless
+        this host has no state to answer from yet.
         """
         if self.broken is not None:
             raise self.broken
-        if level == "linearizable":
+        if level == "linearizable" or (level == "local" and self.is_new):
             await self.reads.wait_read_point(self.seconds(timeout))
             if self.broken is not None:
                 raise self.broken
@@ -251,7 +254,7 @@ class Group:
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T:
         """Call the state machine's method `query` at a `read_point`."""
-        if level == "local" and self.broken is None:
+        if level == "local" and self.broken is None and not self.is_new:
             return query(self.machine, *args)
         return query(await self.read_point(level, timeout), *args)
 

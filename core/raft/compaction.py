@@ -29,6 +29,9 @@ def align(node: RaftNode, state: StateAdapter) -> None:
     there is no other voter.
     """
     applied, journal = state.applied_index, node.journal
+    snapshot = state.latest()
+    if snapshot and journal.group and snapshot.configuration.group != journal.group:
+        state.discard_snapshots()  # left by the group that a recovery has replaced
     if applied < journal.base_index and journal.base_index > BASE_INDEX:
         raise CorruptStorage(
             f"the state ends at entry {applied} but the log begins after {journal.base_index}: "

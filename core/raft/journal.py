@@ -15,7 +15,7 @@ stored mark means that the folder is a copy of unknown age.
 Tables:
 
 - `log`: index (8 bytes, big endian) -> term, previous term, durable commit index, command.
-- `meta`: hard -> [term, vote, commit]; base -> [index, term, generation]; doubt; mark.
+- `meta`: hard -> [term, vote, commit]; base -> [index, term, generation]; doubt; mark; new.
 - `terms`: first index -> term.
 - `config`: index -> members.
 """
@@ -57,6 +57,7 @@ class Journal(PySyncObjJournal):
     ) -> None:
         self.folder_id = folder_id
         self.doubt = ""
+        self.is_new = False
         self.on_add: Callable[[bytes], None] | None = None
         """Called with each entry's command before the entry is staged."""
         self._engine = engine
@@ -306,6 +307,12 @@ class Journal(PySyncObjJournal):
             self._buffer.change("meta", b"doubt", codec.dumps(why))
             self.term_seq = self.staged_seq
 
+    def set_new(self, is_new: bool) -> None:
+        """Record whether this folder began empty and has yet to catch up with its group."""
+        if is_new != self.is_new:
+            self.is_new = is_new
+            self._buffer.change("meta", b"new", codec.dumps(is_new))
+
     def touch(self) -> None:
         """Stage a write without entries, to store the commit index or to measure the disk."""
         self._stage_hard()
@@ -314,6 +321,7 @@ class Journal(PySyncObjJournal):
         """Write the first configuration of a new group at the base of a log that has none."""
         if self._configurations or self.base_index != BASE_INDEX:
             raise InvariantBroken("a log that has a configuration cannot be bootstrapped again")
+        self.set_new(False)  # a new group has no state to catch up with
         self._configurations[BASE_INDEX] = configuration
         self._buffer.change("config", KEY.pack(BASE_INDEX), codec.dumps(configuration.to_wire()))
 
@@ -385,6 +393,7 @@ class Journal(PySyncObjJournal):
         self._term, self._vote, self.doubt = recovered.term, recovered.vote, recovered.doubt
         self._term_starts, self._terms = recovered.term_starts, recovered.terms
         self._configurations = recovered.configurations
+        self.is_new = recovered.is_new
         self.last_index = self.durable_last = recovered.last_index
         self._commit = max(min(recovered.commit, recovered.chained_to), self.base_index)
         self._cache.restart(self.last_index + 1)

@@ -44,6 +44,7 @@ class RecoveredJournal:
     chained_to: int
     doubt: str
     mark: str
+    is_new: bool
 
 
 def recover(engine: LogEngine) -> RecoveredJournal:
@@ -69,6 +70,7 @@ def recover(engine: LogEngine) -> RecoveredJournal:
         chained_to=index,
         doubt="" if doubt is None else str(codec.loads(doubt)),
         mark="" if mark is None else str(codec.loads(mark)),
+        is_new=engine.get("meta", b"new") == codec.dumps(True),
     )
     _follow_chain(engine, recovered, dict(runs))
     return recovered

@@ -213,6 +213,7 @@ def go_alone(survivor: Survivor, plan: Recovery, disks: Disks, revision_above: i
     journal.setCurrentTerm(term, None)
     journal.reset_to(machine.applied_index, term, alone, generation)
     journal.set_doubt("")  # no other host is left from which this one could catch up
+    journal.set_new(False)
     write_log(survivor.log, journal)
 
 

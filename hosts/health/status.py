@@ -18,6 +18,7 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
     group, machine = runtime.group, runtime.folder.state.machine
     node, journal = runtime.raft.node, runtime.raft.journal
     is_removed = group.is_removed()
+    is_behind = not group.leads and machine.applied_index < node.follower.catch_up_index
     upgrade_waits_for = None if is_removed else group.versions.why_not(COMMAND_VERSION)
     return {
         "address": address,
@@ -29,7 +30,7 @@ def status_of(runtime: Runtime, *, address: str, in_service: bool) -> dict[str, 
         and not runtime.disk.is_verifying
         and not is_removed,
         "leaving": _leaving(runtime.departure.phase),
-        "catching_up": not group.leads and machine.applied_index < node.follower.catch_up_index,
+        "catching_up": is_behind or runtime.stores.is_refilling,
         "disk_hangs": runtime.raft.disk_hangs,
         "stalled": group.stalled or None,
         "storage_full": node.storage_full,

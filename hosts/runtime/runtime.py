@@ -61,6 +61,7 @@ from quorate.hosts.membership.addresses import (
     was_removed,
 )
 from quorate.hosts.membership.bootstrap import FOUND, Bootstrap
+from quorate.hosts.membership.catch_up import CatchUp
 from quorate.hosts.membership.copied_folders import CopiedFolderCheck
 from quorate.hosts.model.context import AgentContext
 from quorate.hosts.model.departure import Departure, Phase
@@ -183,6 +184,7 @@ class Runtime(Hooks):
         self._malformed: MalformedMessage | None = None
         """Set if the Raft message that is being handled turns out to be malformed."""
         self.stores = Stores(self, self.dependencies.fresh_bytes)
+        self._catch_up = CatchUp(folder, self.group, self.stores, self._tasks)
         self.group.error_log.report = self.stores.on_problem
         self.caches = Caches(self.group, self.leases, self.stores.key_versions)
         self.replication = PartitionStores(self, self.stores)
@@ -419,6 +421,7 @@ class Runtime(Hooks):
         self.reporter.on_configuration(configuration)
         if configuration.members:
             self.peer_book.follow(configuration)
+            self._catch_up.on_members()
         self.group.on_folders({member.folder for member in configuration.members})
         self._check_quorum()
         self.time_keeper.on_members()

@@ -93,6 +93,7 @@ class StoreParts:
                 ),
                 mark=self.folder.mark,
                 restored=settings.restored,
+                is_behind=stores.is_behind,
                 **common,
             )
         except BaseException:
@@ -113,6 +114,7 @@ class StoreParts:
         self.replica.merger.whole = self.rebalancer.ready
         self.plane.sync_needed = self.rebalancer.sync_needed
         self.plane.ready = self.rebalancer.ready
+        self.plane.can_forward = self.rebalancer.acquisition.has_intact_peer
         self.plane.unheard = self.rebalancer.unheard
         self.plane.orphaned_by = self.rebalancer.orphaned_by
         self.plane.created_at[agent_keys.STORE] = agent_keys.created_at

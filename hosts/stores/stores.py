@@ -18,7 +18,7 @@ from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.ring.rebalancer import Rebalancer
 from quorate.consistency.store import former_owners
-from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE
+from quorate.consistency.store.catalog import KEY_PREFIX, NAMESPACE, has_definitions
 from quorate.consistency.store.context import StoreDependencies, Watcher
 from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
@@ -100,6 +100,11 @@ class Stores(StoreNotifier):
         return self._open is not None
 
     @property
+    def is_refilling(self) -> bool:
+        """Whether this host has yet to fetch keys that its data folder should have."""
+        return self.is_behind or (self._open is not None and bool(self._open.replica.refill))
+
+    @property
     def request_handler(self) -> HostStores:
         """The entry point for store calls. The first access opens the stores.
 
@@ -128,14 +133,14 @@ class Stores(StoreNotifier):
 
     async def key_versions(self, name: str, key: str) -> list[KeyVersion] | None:
         """Return a key's version on its reachable owners, or None if there is no such store."""
+        await self._host.group.read_point("local", None)
         self.start()
         return None if self._open is None else await self.request_handler.key_versions(name, key)
 
     def start(self) -> None:
         """Open the stores if the data folder or the group has any."""
-        machine = self._host.folder.state.machine
-        known = self._open or machine.kv_range(prefix=KEY_PREFIX, ns=NAMESPACE, limit=1)
-        if known or self._host.folder.has_stores:
+        folder = self._host.folder
+        if self._open is None and (has_definitions(folder.state.machine) or folder.has_stores):
             self._opened()
 
     def refresh(self) -> None:
@@ -264,6 +269,12 @@ class Stores(StoreNotifier):
 
     def on_starting(self) -> None:
         self._starting_until = self._host.clock.monotonic() + self._host.settings.leader_wait_s
+
+    def on_caught_up(self) -> None:
+        """Start the refill, if one is needed, now that the ring and the definitions are current."""
+        self.is_behind = False
+        if self._open is not None:
+            self._open.rebalancer.acquisition.on_caught_up()
 
     def on_message(self, peer: str, message: dict[str, Any]) -> None:
         """Handle a store message. Raises `ProtocolError` if it is malformed."""

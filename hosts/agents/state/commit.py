@@ -213,7 +213,7 @@ class Committer:
                 )
 
     def _check_homes(self, wait_for: int) -> None:
-        homes = self._core.homes(self._progress.keys.turns)
+        homes = self._core.holders(self._progress.keys.turns)
         if wait_for > len(homes):
             raise NotCommitted(
                 f"agent {self._progress.keys.agent!r}: wait_for={wait_for}, but its state is kept "
