@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.chaos.mutants.mutant import mutant
+from quorate.chaos.mutants.mutant import do_nothing, mutant
 from quorate.consistency.store.strong_reads import StrongReads
 from quorate.consistency.strong_plane import StrongPlane
+from quorate.core.raft.journal import Journal
 from quorate.hosts.agents.state import agent_state
 from quorate.hosts.agents.state.options import read_level
 
@@ -35,4 +36,10 @@ MUTANTS = (
         "levels", "agent-ignores-weak-writes", (agent_state, "read_level", linearizable_by_default)
     ),
     mutant("levels", "adoption-takes-new-timestamp", (StrongPlane, "put", put_with_new_stamp)),
+    mutant(
+        "levels",
+        "empty-folder-answers",
+        (Journal, "set_new", do_nothing),
+        world={"kinds": ("wipe",), "hosts": 3, "per_s": 2.0},
+    ),
 )

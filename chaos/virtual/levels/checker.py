@@ -6,6 +6,7 @@ with its family:
 
 - `strong`: a store key that gets only strong writes. It is linearizable.
 - `mixed`: a store key that all hosts write at all levels. The timestamps of receipts rank writes.
+- `kept`: like `mixed`, but all owners have a value from the start, and nobody deletes it.
 - `own`: a store key of one caller in a healthy cluster. It behaves like a key of a dict.
 - `agent`: a key of an agent. It behaves like a key of a dict, except after a failover.
 """
@@ -13,21 +14,31 @@ with its family:
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
 from quorate.consistency.check import models
-from quorate.consistency.check.history import History, Operation
+from quorate.consistency.check.history import NEVER, History, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 READS: Final = ("get", "final")
 REFUSAL: Final = re.compile("Refused|CompareFailed")
 
 
-def check_levels(history: History) -> list[Verdict]:
-    """Check that strong keys are linearizable, and that every key has one value."""
-    calls = [call for call in history.operations if call.f != "move"]
+def check_levels(history: History, wiped_at: Mapping[Any, int]) -> list[Verdict]:
+    """Check that strong keys are linearizable, and that every key has one value.
+
+    `wiped_at` says when each host last lost its disk. A weak write that only that disk had
+    acknowledged, as its `dot` shows, may be lost.
+    """
+    calls = [
+        replace(call, outcome="unknown", ended=NEVER)
+        if call.dot and call.start < wiped_at.get(call.dot[0], 0)
+        else call
+        for call in history.operations
+        if call.f != "move"
+    ]
     anomalies = [
         Anomaly(kind, f"{call.f} of {call.key} by {call.process} {text}", (call,))
         for call in calls
@@ -60,6 +71,8 @@ def _violations(call: Any, calls: list[Operation]) -> Iterator[tuple[str, str]]:
         return
     writes = [other for other in calls if other.f not in READS and other.outcome != "fail"]
     value = call.result[0]
+    if not value and _family(call) == "kept":
+        yield "back-to-default", "found no value, although all owners had one"
     sources = [write for write in writes if write.value == value and write.invoked < call.ended]
     if value and not sources:
         yield "phantom-value", f"read {value}, which no applied call had written"
@@ -78,7 +91,7 @@ def _violations(call: Any, calls: list[Operation]) -> Iterator[tuple[str, str]]:
 
 def _must_see(read: Any, write: Any) -> bool:
     """Whether `read` must return an earlier acknowledged `write`, or a value that replaced it."""
-    if _family(read) == "mixed":
+    if _family(read) in ("mixed", "kept"):
         return read.f == "final" or read.level == write.level == "strong"
     # Only a failover, which changes the epoch, may lose a weak write.
     return write.level == "strong" or write.witness[0] == read.witness[0]

@@ -5,8 +5,11 @@ from __future__ import annotations
 from typing import Any, Final
 
 from quorate.chaos.live.cluster.client import Client, here
+from quorate.chaos.virtual.faults import USUAL
 from quorate.chaos.virtual.feature_subjects import AGENT_TIMERS
 from quorate.chaos.virtual.levels.checker import check_levels
+from quorate.chaos.virtual.machine import Machine
+from quorate.chaos.virtual.nemesis import OnDisk
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.workload import WorkloadSubject
 from quorate.chaos.virtual.world import World
@@ -14,16 +17,19 @@ from quorate.chaos.workloads.agent_ledger import move
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
+from quorate.consistency.store.levels import bounded
 from quorate.hosts.agents.api.agent import Agent
 
 LEVELS: Final = ("strong", "session", "eventual")
+READ_LEVELS: Final = ("local", "session", bounded(ms=500), "latest")
+KEPT: Final = [f"kept/{number}" for number in range(12)]
 ACTIONS: Final = ("get", "get", "put", "put", "delete", "update", "cas")
 OWN_CALLS: Final = 15
 """How many calls each host makes on a key of its own, once the cluster has healed."""
 
 
 async def perform(
-    state: Any, action: str, key: str, value: str | None, **options: Any
+    state: Any, action: str, key: str, value: str | None, level: Any = None, **options: Any
 ) -> tuple[list[Any], Any]:
     """Perform an action on a store or on the state of an agent.
 
@@ -31,7 +37,7 @@ async def perform(
         A list with the value that the action read, if any, and the receipt of its write, if any.
     """
     if action == "get":
-        return [await state.get(key)], None
+        return [await state.get(key, level=level)], None
     if action == "cas":
         entry = await state.get_entry(key)
         version = entry.version.seq if entry.exists else 0
@@ -78,12 +84,27 @@ class LevelsWorkload(Workload):
     rate_per_client = 6.0
 
     def __init__(self) -> None:
-        self._keys: set[str] = set()
+        self._keys = set(KEPT)
+        self.wiped_at: dict[str, int] = {}
+
+    async def setup(self, client: Client) -> None:
+        for key in KEPT:
+            async with client.op("put", key, key, level="eventual") as op:
+                copies = min(3, len(client.peers))
+                receipt = await _store(client).put(
+                    key, key, consistency="eventual", wait_for=copies
+                )
+                op.ok([], witness=(0, receipt.version.stamp))
 
     async def invoke(self, client: Client) -> None:
-        family = client.rng.choice(("strong", "mixed", "mixed", "agent", "agent"))
+        family = client.rng.choice(("strong", "mixed", "mixed", "agent", "agent", "kept"))
         if family == "agent":
             await self._call_agent(client, f"agent/{client.rng.randrange(2)}")
+            return
+        if family == "kept":
+            await self._call_store(
+                client, client.rng.choice(KEPT), client.rng.choice(("get", "update"))
+            )
             return
         # The keys change with time, so that many of them get their last write during a fault.
         key = f"{family}/{int(2 * client.now()) + client.rng.randrange(2)}"
@@ -95,11 +116,14 @@ class LevelsWorkload(Workload):
         options = {}
         if not key.startswith("strong"):
             options = {"consistency": client.rng.choice(LEVELS), "on_partition": "degraded"}
-        async with client.op(action, key, value, level="strong") as op:
-            seen, receipt = await perform(_store(client), action, key, value, **options)
+        level = client.rng.choice(READ_LEVELS) if key in KEPT else None
+        async with client.op(action, key, value, level=str(level or "strong")) as op:
+            seen, receipt = await perform(_store(client), action, key, value, level, **options)
             # The order of one caller's writes is that of its calls, whatever their timestamps.
             rank = client.number() if key.startswith("own") else receipt and receipt.version.stamp
-            op.ok(seen, level=receipt and receipt.achieved, witness=(0, rank or 0))
+            achieved = getattr(receipt, "achieved", None)  # a delete's receipt may be false
+            dot = (receipt.replicas[0], 1) if achieved in LEVELS[1:] else None
+            op.ok(seen, level=achieved, witness=(0, rank or 0), dot=dot)
 
     async def _call_agent(self, client: Client, name: str) -> None:
         action = client.rng.choice(ACTIONS)
@@ -125,16 +149,21 @@ class LevelsWorkload(Workload):
             await self._call_store(client, f"own/{client.host.id}", action)
 
     def check(self, history: History) -> list[Verdict]:
-        return check_levels(history)
+        return check_levels(history, self.wiped_at)
 
 
 class LevelsSubject(WorkloadSubject):
     """Checks that a level never chooses which value a key has."""
 
     name = "levels"
+    kinds = (*USUAL, "wipe")
+    workload: LevelsWorkload
 
     def __init__(self, world: World, options: Options) -> None:
         super().__init__(world, options, LevelsWorkload())
+
+    def on_disk(self, machine: Machine, what: OnDisk) -> None:
+        self.workload.wiped_at[machine.id] = round(self.world.now * 1e9)
 
     async def _register(self, client: Client) -> None:
         """Give the class another level in each process, as rolling deploys do."""

@@ -29,6 +29,7 @@ def test_a_key_has_one_value_under_faults(seed):
         ("store-ignores-weak-writes", "lost-write", "own/"),
         ("agent-ignores-weak-writes", "lost-write", "agent/"),
         ("adoption-takes-new-timestamp", "changed-timestamp", "mixed/"),
+        ("empty-folder-answers", "back-to-default", "kept/"),
     ],
 )
 def test_an_injected_bug_is_found(mutant, violation, family):
@@ -58,7 +59,7 @@ def violations(family, calls):
             recorder.ok("caller", seen, witness=witness)
         else:
             getattr(recorder, outcome)("caller")
-    return {kind for verdict in check_levels(recorder.history()) for kind in verdict.kinds}
+    return {kind for verdict in check_levels(recorder.history(), {}) for kind in verdict.kinds}
 
 
 STRONG = put("old", "strong", 1)
@@ -71,6 +72,7 @@ HISTORIES = {
     "a strong write is read at once": ("mixed", [STRONG, get(None)], "lost-write"),
     "an unknown write may win": ("mixed", [UNKNOWN, STRONG, final("maybe", 3)], None),
     "hosts agree": ("mixed", [UNKNOWN, STRONG, final("maybe", 3), final("old", 1)], "diverged"),
+    "a kept key never reads as missing": ("kept", [WEAK, get(None)], "back-to-default"),
     "one caller sees a dict": ("own", [STRONG, WEAK, get("old")], "lost-write"),
     "an agent sees a dict": ("agent", [STRONG, WEAK, get("old")], "lost-write"),
     "a failover may lose a weak write": ("agent", [STRONG, WEAK, get("old", epoch=1)], None),

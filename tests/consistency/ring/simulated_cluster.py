@@ -85,6 +85,8 @@ class LoggingReplica(SmallReplica):
             self.applied[actor] = max(seq, self.applied.get(actor, 0))
         done()
 
+    refill = ""
+
     def on_ring(self, ring: Ring) -> None:
         self.ring, self.placement = ring, Placement(ring)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from functools import partial
 from pathlib import Path
 
@@ -87,8 +88,7 @@ async def test_a_wiped_host_comes_back_as_another_actor_and_is_filled() -> None:
         a, b, c = cluster.hosts.values()
         receipt = await a.store("s", consistency="eventual").put("k", 1, wait_for=3)
         await cluster.kill(a)
-        stores = a.data / "stores"
-        stores.rename(a.data / "gone")
+        shutil.rmtree(a.data)
         again = await cluster.restart("a")
         await everywhere((again, b, c), "s", "k", 1)
         after = await again.store("s", consistency="eventual").put("k", 2, wait_for=3)
@@ -125,7 +125,7 @@ async def test_definitions_and_rings_travel_to_hosts_that_were_away() -> None:
 
 
 async def test_a_stale_read_is_refused_by_a_host_that_was_filled_by_nobody() -> None:
-    """Alone after a restart with an empty store folder, it must not pretend."""
+    """Alone after a restart with an empty folder, it must not pretend."""
 
     async with Cluster.local(3, **FAST) as cluster:
         a, b, c = cluster.hosts.values()
@@ -133,7 +133,7 @@ async def test_a_stale_read_is_refused_by_a_host_that_was_filled_by_nobody() -> 
         for host in (b, c):
             await cluster.kill(host)
         await cluster.kill(a)
-        (a.data / "stores").rename(a.data / "gone")
+        shutil.rmtree(a.data)
         alone = cluster.hosts["a"] = cluster.make("a")
         await alone.start()
         session = alone.session(receipt.token)
