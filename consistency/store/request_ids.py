@@ -178,7 +178,7 @@ class RequestIds:
         own, maker = plane.replica.actor, plane.replica.actors.get(version.actor, "")
         holders: list[str] = []
         while plane.left(wanted.until):
-            if core.covers(past):
+            if core.covers(past) or (plane.lacks_keys() and version.actor != own):  # just fetched
                 holders = [plane.host_id, maker]
                 if version.actor == own:
                     holders = plane.replica.holders(core.name, key, version.seq)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from quorate.consistency.crdt.values import value_bytes
@@ -64,6 +65,8 @@ class HostStores:
         self._parts: dict[str, StoreComponents] = {}
         self._refused: dict[str, ConfigError] = {}
         self._asking: set[str] = set()
+        self._declarations: dict[str, Callable[[], StoreDef]] = {}
+        """Repeats the opening of a store whose omitted options a new host could not look up."""
         self.request_ids = RequestIds(plane, self._of_the_system)
         plane.on_placement.append(self._on_placement)
 
@@ -95,7 +98,10 @@ class HostStores:
         levels.check_flag("durable", durable, what)
 
         def open_parts() -> StoreComponents:
-            definition = self._definition_of(name, replicas, resolver, merge, merge_samples)
+            declare = partial(self._definition_of, name, replicas, resolver, merge, merge_samples)
+            definition = declare()
+            if self.plane.group.is_new:
+                self._declarations[definition.name] = declare
             return self._parts_of(definition, defined=replicas is not None or resolver is not None)
 
         defaults = Defaults(level, policy, durable, siblings_max, is_implicit)
@@ -164,8 +170,9 @@ class HostStores:
         If the local definition differed, local calls fail from now on. Requests from other hosts
         are served under the agreed definition.
         """
+        declare = self._declarations.pop(agreed.name, None)
         try:
-            self.plane.catalog.compare(parts.core.definition, agreed)
+            self.plane.catalog.compare(declare() if declare else parts.core.definition, agreed)
         except ConfigError as error:
             self._refused[agreed.name] = error
             self.plane.notification.notify()
@@ -185,9 +192,13 @@ class HostStores:
         """Register the store with the group, retrying until the group answers."""
         plane, name = self.plane, declared.name
         what = f"the definition of store {name!r}"
+        declare = self._declarations.get(name)
         try:
             while True:
                 try:
+                    if declare:
+                        await plane.group.read_point("local", ASK_S)
+                        declared = declare()
                     await plane.catalog.agree(declared, ASK_S)
                     if not plane.keyring.is_ready():
                         await plane.keyring.ready(ASK_S)

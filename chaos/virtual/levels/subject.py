@@ -120,10 +120,11 @@ class LevelsWorkload(Workload):
         async with client.op(action, key, value, level=str(level or "strong")) as op:
             seen, receipt = await perform(_store(client), action, key, value, level, **options)
             # The order of one caller's writes is that of its calls, whatever their timestamps.
-            rank = client.number() if key.startswith("own") else receipt and receipt.version.stamp
+            stamp = 0 if receipt is None else receipt.version.stamp
+            rank = client.number() if key.startswith("own") else stamp
             achieved = getattr(receipt, "achieved", None)  # a delete's receipt may be false
             dot = (receipt.replicas[0], 1) if achieved in LEVELS[1:] else None
-            op.ok(seen, level=achieved, witness=(0, rank or 0), dot=dot)
+            op.ok(seen, level=achieved, witness=(0, rank), dot=dot)
 
     async def _call_agent(self, client: Client, name: str) -> None:
         action = client.rng.choice(ACTIONS)

@@ -63,3 +63,22 @@ async def test_a_new_group_keeps_labels_but_no_drains(tmp_path: Path, how: str) 
         await host.ready(30)
         assert host_overrides.read(host.runtime.group, "a") == {"labels": {"zone": "eu"}}
         assert host_overrides.read(host.runtime.group, "b") == {}
+
+
+@pytest.mark.runner(run=run_real)
+async def test_a_snapshot_of_the_lost_group_is_not_sent_to_a_new_member(tmp_path: Path) -> None:
+    async with Cluster.local(3, folder=tmp_path, **FAST) as cluster:
+        await cluster.hosts["a"].kv.put("key", "kept")
+        await cluster.stop_host("a")
+        for _ in range(20):
+            await cluster.hosts["b"].kv.put("key", "lost", timeout=10)
+        await cluster.hosts["b"].snapshot()
+        await cluster.kill("b")
+        await cluster.kill("c")
+        shutil.copytree(tmp_path / "b/snapshots", tmp_path / "a/snapshots", dirs_exist_ok=True)
+        quorate.recover(tmp_path / "a")
+        survivor = await cluster.restart("a", peers={})
+        await survivor.ready(10)
+        new = await cluster.restart("d", join=True, peers={}, listen="127.0.0.1:0")
+        await survivor.members.add("d", new.address, timeout=10)
+        assert await new.kv.get("key", level="local") == "kept"
