@@ -29,7 +29,7 @@ OWN_CALLS: Final = 15
 
 
 async def perform(
-    state: Any, action: str, key: str, value: str | None, level: Any = None, **options: Any
+    state: Any, action: str, key: str, value: str | None, **options: Any
 ) -> tuple[list[Any], Any]:
     """Perform an action on a store or on the state of an agent.
 
@@ -37,7 +37,7 @@ async def perform(
         A list with the value that the action read, if any, and the receipt of its write, if any.
     """
     if action == "get":
-        return [await state.get(key, level=level)], None
+        return [await state.get(key, **options)], None
     if action == "cas":
         entry = await state.get_entry(key)
         version = entry.version.seq if entry.exists else 0
@@ -69,7 +69,8 @@ class Keeper(Agent):
 
     async def act(self, action: str, key: str, value: str | None, level: str | None) -> list[Any]:
         """Return what the action read, the level of the class, and the witness of the turn."""
-        seen, _ = await perform(self.state, action, key, value, consistency=level)
+        options = {} if action == "get" else {"consistency": level}
+        seen, _ = await perform(self.state, action, key, value, **options)
         if value:  # a turn that fails after its first write must leave neither
             await self.state.put("second", value)
         return [seen, self.consistency, (self.epoch, int(here("turn").now() * 1e9))]
@@ -113,12 +114,17 @@ class LevelsWorkload(Workload):
 
     async def _call_store(self, client: Client, key: str, action: str) -> None:
         value = None if action == "delete" else client.unique()
-        options = {}
-        if not key.startswith("strong"):
+        options: dict[str, Any] = {}
+        if action == "get":
+            if key in KEPT:
+                options = {
+                    "level": client.rng.choice(READ_LEVELS),
+                    "session": client.host.session(),
+                }
+        elif not key.startswith("strong"):
             options = {"consistency": client.rng.choice(LEVELS), "on_partition": "degraded"}
-        level = client.rng.choice(READ_LEVELS) if key in KEPT else None
-        async with client.op(action, key, value, level=str(level or "strong")) as op:
-            seen, receipt = await perform(_store(client), action, key, value, level, **options)
+        async with client.op(action, key, value, level=str(options.get("level", "strong"))) as op:
+            seen, receipt = await perform(_store(client), action, key, value, **options)
             # The order of one caller's writes is that of its calls, whatever their timestamps.
             stamp = 0 if receipt is None else receipt.version.stamp
             rank = client.number() if key.startswith("own") else stamp

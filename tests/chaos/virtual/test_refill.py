@@ -77,10 +77,12 @@ async def test_every_level_is_right_during_a_refill_and_a_restart(size, slow_cop
         store = store_of(host)
         await store.update("k0", increment, default=0, request_id="once")
         assert await store.get("k0") == 101
-        for reader in map(store_of, cluster.hosts.values()):  # those without a key may ask c
+        for peer in cluster.hosts.values():  # those that do not own a key may ask c
+            reader = store_of(peer)
             for level in LEVELS:
-                assert {await reader.get(key, level=level) for key in KEYS[1:]} == {100}
-            assert await reader.pn_counter("visits").get() == 100
+                options = {"level": level, "session": peer.session()}
+                assert {await reader.get(key, **options) for key in KEYS[1:]} == {100}
+            assert await reader.pn_counter("visits").value() == 100
             assert set(await reader.keys("k")) == set(KEYS)
         assert [event.value for event in await store.events("audit").read()] == [1]
         for key, level in zip(KEYS[1:], ("eventual", "session", "strong") * 5, strict=True):
