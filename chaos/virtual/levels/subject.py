@@ -125,12 +125,13 @@ class LevelsWorkload(Workload):
             options = {"consistency": client.rng.choice(LEVELS), "on_partition": "degraded"}
         async with client.op(action, key, value, level=str(options.get("level", "strong"))) as op:
             seen, receipt = await perform(_store(client), action, key, value, **options)
+            if receipt is None:
+                op.ok(seen, witness=(0, 0))
+                return
             # The order of one caller's writes is that of its calls, whatever their timestamps.
-            stamp = 0 if receipt is None else receipt.version.stamp
-            rank = client.number() if key.startswith("own") else stamp
-            achieved = getattr(receipt, "achieved", None)  # a delete's receipt may be false
-            dot = (receipt.replicas[0], 1) if achieved in LEVELS[1:] else None
-            op.ok(seen, level=achieved, witness=(0, rank), dot=dot)
+            rank = client.number() if key.startswith("own") else receipt.version.stamp
+            dot = None if receipt.achieved == "strong" else (receipt.replicas[0], 1)
+            op.ok(seen, level=receipt.achieved, witness=(0, rank), dot=dot)
 
     async def _call_agent(self, client: Client, name: str) -> None:
         action = client.rng.choice(ACTIONS)
