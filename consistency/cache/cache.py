@@ -39,6 +39,7 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.leases import Leases
 from quorate.core.machine import commands
 from quorate.core.public_api import PublicApi
+from quorate.core.retry import OutcomeTracker
 from quorate.core.tasks import end_tasks, shield
 from quorate.core.timeouts import time_limit
 from quorate.core.typed import D, results
@@ -260,12 +261,13 @@ class Cache(PublicApi):
         await self._group.once.again(self._clear, **change)
 
     async def _clear(self, timeout: float) -> None:
-        for prefix in (ENTRY_MARK, FLIGHT_MARK):
-            more = True
-            while more:
-                command = commands.delete_prefix(prefix, self._ns)
-                _, _, answer = await self._group.propose(command, 64, timeout)
-                more = bool(answer[2])
+        with OutcomeTracker() as outcome:
+            for prefix in (ENTRY_MARK, FLIGHT_MARK):
+                more = True
+                while more:
+                    command = commands.delete_prefix(prefix, self._ns)
+                    _, _, answer = await self._group.propose(command, 64, timeout)
+                    more, outcome.may_be_applied = bool(answer[2]), True
         self._counts["invalidated"] += 1
 
     # --- look-ups ---------------------------------------------------------------------------------

@@ -23,7 +23,7 @@ from quorate.core.machine.commands import Policy
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Registration
 from quorate.core.pagination import Page, Pages, check_limit
-from quorate.core.retry import Retry
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.core.typed import UNTYPED, TypeForm, V, check_type
 from quorate.core.value_checks import check_text
 
@@ -191,13 +191,14 @@ class Registry:
             is_replacing = lease is None and await keeper.remove_predecessor(name, left_s)
             if (kept := keeper.names.get(name)) and not kept.is_wanted:
                 del keeper.names[name]  # or its removal could hit the new binding
-            command = commands.name_register(
-                name, encoded, encoded_meta, self._leases.require(held), on_conflict
-            )
-            _, _, answer = await once.propose(
-                SCOPE + name, command, size_bytes, left_s, named, intent=intent
-            )
-            _, outcome, row = results.raise_for(answer, f"register {name!r}")
+            with OutcomeTracker(may_be_applied=is_replacing):
+                command = commands.name_register(
+                    name, encoded, encoded_meta, self._leases.require(held), on_conflict
+                )
+                _, _, answer = await once.propose(
+                    SCOPE + name, command, size_bytes, left_s, named, intent=intent
+                )
+                _, outcome, row = results.raise_for(answer, f"register {name!r}")
             binding = Registration(*row)
             if keeper.owns(binding) and (outcome != "existing" or name not in keeper.names):
                 keeper.add(binding, may_be_gone=request_id is not None)

@@ -29,6 +29,7 @@ from quorate.hosts.adapters.kv_helpers import (
     TTL_S_MAX,
     TTL_S_MIN,
     Rows,
+    after_writes,
     segment,
     transactions,
 )
@@ -154,9 +155,10 @@ class QuorateStore(
             (_row(collection, key), dump(entry, key=key, collection=collection), entry)
             for key, entry in zip(keys, managed_entries, strict=True)
         ]
-        for some in transactions(rows, lambda row: len(row[1])):
+        for at, some in enumerate(transactions(rows, lambda row: len(row[1]))):
             puts = (quorate.put(key, text, ttl=_row_ttl(entry)) for key, text, entry in some)
-            await self._rows.txn(quorate.Then(*puts))
+            with after_writes(at):
+                await self._rows.txn(quorate.Then(*puts))
 
     async def _delete_managed_entry(self, *, key: str, collection: str) -> bool:
         return await self._delete_managed_entries(keys=[key], collection=collection) > 0
@@ -164,7 +166,8 @@ class QuorateStore(
     async def _delete_managed_entries(self, *, keys: Sequence[str], collection: str) -> int:
         deleted = 0
         for some in transactions([_row(collection, key) for key in keys], len):
-            done = await self._rows.txn(quorate.Then(*map(quorate.delete, some)))
+            with after_writes(deleted):
+                done = await self._rows.txn(quorate.Then(*map(quorate.delete, some)))
             deleted += sum(done.results)
         return deleted
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager
 from random import random
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -39,6 +40,17 @@ def check_ttl(ttl: object, unit_s: int = 1, unit: str = "seconds") -> None:
     is_number = isinstance(ttl, int | float) and not isinstance(ttl, bool)
     if ttl is not None and not (is_number and TTL_S_MIN <= ttl * unit_s <= TTL_S_MAX):  # pyright: ignore
         raise UsageError(f"ttl must be from 0.5 s to 100 years, as a number of {unit}, not {ttl!r}")
+
+
+@contextmanager
+def after_writes(has_written: object = True) -> Generator[None]:
+    """Keep an error from saying that nothing changed, if the operation has made a write."""
+    try:
+        yield
+    except quorate.QuorateError as error:
+        if has_written and error.outcome == "not_applied":
+            error.outcome = "unknown"
+        raise
 
 
 def transactions(

@@ -33,6 +33,7 @@ from quorate.hosts.adapters.kv_helpers import (
     TIMEOUT_S,
     TTL_S_MAX,
     Rows,
+    after_writes,
     check_ttl,
     segment,
     transactions,
@@ -290,9 +291,10 @@ class QuorateSession:
 
     async def _clear(self) -> None:
         await self._rows.txn(quorate.Then(quorate.delete(self._head_key)))
-        # This includes generations that an interrupted call left behind.
-        generations = {name async for name, _ in self._rows.folders(self._prefix)} - {"~"}
-        head, _ = await self._head()
-        for generation in sorted(generations):
-            if head is None or generation != head.generation:
-                await self._rows.delete_prefix(f"{self._prefix}{generation}/")
+        with after_writes():
+            # This includes generations that an interrupted call left behind.
+            generations = {name async for name, _ in self._rows.folders(self._prefix)} - {"~"}
+            head, _ = await self._head()
+            for generation in sorted(generations):
+                if head is None or generation != head.generation:
+                    await self._rows.delete_prefix(f"{self._prefix}{generation}/")

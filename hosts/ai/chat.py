@@ -33,7 +33,7 @@ from quorate.core.errors import (
     StartFailed,
     UsageError,
 )
-from quorate.core.retry import Retry
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.agents.runs.output import EventChannel
 from quorate.hosts.agents.runs.result_metadata import with_note
@@ -610,8 +610,9 @@ class Chat(Agent):
         Raises:
             Unavailable: The chat cannot be reached, or a cancellation was not confirmed.
         """
-        for one in reversed(await self._line()):
-            await self._services.all_runs.get(one.run).cancel()
+        for at, one in enumerate(reversed(await self._line())):
+            with OutcomeTracker(may_be_applied=at > 0):
+                await self._services.all_runs.get(one.run).cancel()
 
     async def can_continue(self, run: str) -> bool:
         """Check an answer before `run.retry()`, which uses the answer's original context.
@@ -993,16 +994,17 @@ class Chat(Agent):
             nonlocal is_erased
             is_erased = not (await runs.list(agent=self.name, limit=1) or await self._room.erase())
 
-        while not is_erased:  # each round deletes something
-            await self._delegation.delete_runs()
-            if error := await in_turn(self._activation, "delete", erase):
-                raise error
-        for tool in self._quorate_companions:
-            with suppress(StartFailed):  # its options are invalid
-                await tool.proxy(self).delete_chat()
         record = self._activation.record._replace(host=self.caller.host if self.caller else "")
         try:
-            await self.agents.stop(self.name, "deleted")
+            with OutcomeTracker(may_be_applied=True):
+                while not is_erased:  # each round deletes something
+                    await self._delegation.delete_runs()
+                    if error := await in_turn(self._activation, "delete", erase):
+                        raise error
+                for tool in self._quorate_companions:
+                    with suppress(StartFailed):  # its options are invalid
+                        await tool.proxy(self).delete_chat()
+                await self.agents.stop(self.name, "deleted")
         finally:  # the stop cancels this turn, which would fail the call
             if group.machine.agent(self.name) is None:
                 # The caller's host must know, or its next question would not start a new chat.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from quorate.core.retry import OutcomeTracker
 from quorate.hosts.api.call import Call
 
 T = TypeVar("T", int, bool)
@@ -23,4 +24,5 @@ async def unless_finished(call: Call, thing: str, work: Callable[..., Awaitable[
     if known is not None:
         return known
     result = await work(timeout=call.timeout)
-    return await group.once.first(thing, call.request_id, result, call.timeout)
+    with OutcomeTracker(may_be_applied=True):
+        return await group.once.first(thing, call.request_id, result, call.timeout)

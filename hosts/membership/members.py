@@ -20,14 +20,13 @@ from quorate.core.errors import (
     OutcomeUnknown,
     QuorateError,
     Refused,
-    Timeout,
     Unavailable,
 )
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
 from quorate.core.public_api import PublicApi
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
-from quorate.core.retry import Retry
+from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.api.operation import REMOVE_TIMEOUT_S
 from quorate.hosts.membership.addresses import check_dialled
@@ -138,7 +137,8 @@ class Members(PublicApi):
 
         async def attempt(left_s: float) -> Member:
             nonlocal first
-            until = asyncio.get_running_loop().time() + left_s
+            now = asyncio.get_running_loop().time
+            until = now() + left_s
             present = None
             if request_id is not None or not first:
                 await self._group.read_point("linearizable", left_s)
@@ -152,18 +152,17 @@ class Members(PublicApi):
                 # A host that removed itself could no longer delete its overrides.
                 await host_overrides.prune(self._group, self._runtime.configuration.ids, left_s)
                 await self._change(Change("add", host_id, address, joins), left_s)
-            left_s = until - asyncio.get_running_loop().time()
             try:
-                member = await self._wait_role(host_id, role, left_s)
+                member = await self._wait_role(host_id, role, until - now())
             except MembershipRefused:
-                await self._change(Change("remove", host_id, force=True), CHANGE_TIMEOUT_S)
+                with OutcomeTracker(may_be_applied=True):
+                    await self._change(Change("remove", host_id, force=True), CHANGE_TIMEOUT_S)
                 raise
-            if request_id is not None:
-                left_s = max(0.0, until - asyncio.get_running_loop().time())
-                await once.first(thing, request_id, True, left_s)
-            if role == "voter":
-                left_s = until - asyncio.get_running_loop().time()
-                await wait_for_share(self._runtime, host_id, left_s / 2)
+            with OutcomeTracker(may_be_applied=True):
+                if request_id is not None:
+                    await once.first(thing, request_id, True, max(0.0, until - now()))
+                if role == "voter":
+                    await wait_for_share(self._runtime, host_id, (until - now()) / 2)
             return member
 
         seconds = CHANGE_TIMEOUT_S if timeout is None else timeout
@@ -365,9 +364,11 @@ class Members(PublicApi):
         seconds = change.get("timeout")
         await self._was(old, change.get("request_id"), self._group.seconds(seconds))
         member = self.get(new)
-        if member is None or member.role != "voter":
-            member = await self.add(new, address, **change)
-        await self.remove(old, **change)
+        with OutcomeTracker() as outcome:
+            if member is None or member.role != "voter":
+                member = await self.add(new, address, **change)
+                outcome.may_be_applied = True
+            await self.remove(old, **change)
         return member
 
     async def transfer(
@@ -448,7 +449,7 @@ class Members(PublicApi):
         """Wait until a completed change is visible here. A timeout has the outcome "applied"."""
         try:
             return await self._wait_until(check, timeout_s, what)
-        except Timeout as error:
+        except NotCommitted as error:
             raise Unavailable(str(error), outcome="applied") from None
 
     # --- requests to the leader -------------------------------------------------------------------

@@ -21,6 +21,7 @@ from quorate.core.errors import (
     NotFound,
     OutcomeUnknown,
     Overloaded,
+    QuorateError,
     Refused,
     Unavailable,
     UsageError,
@@ -369,7 +370,7 @@ class Queue(Generic[V]):
                 else Job(self._ref, {"id": id_, "data": data, "key": options.key})
                 for id_, data in jobs
             ]
-        except (Unavailable, Overloaded, LockLost) as error:
+        except QuorateError as error:
             if added:
                 error.outcome = "unknown"
                 vars(error)["request_id"] = named

@@ -13,6 +13,7 @@ from quorate.core import codec
 from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.group.kv import KV
 from quorate.core.machine import commands
+from quorate.core.retry import OutcomeTracker
 from quorate.core.timeouts import time_limit
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
@@ -59,7 +60,8 @@ class Deleter:
                 await self._declared.wait()
                 await self._unsequenced.wait_placed(topic)
                 last, has_begun = (await self._logs.of(topic)).last, True
-                return await work(topic, last)
+                with OutcomeTracker(may_be_applied=True):
+                    return await work(topic, last)
         except (TimeoutError, Unavailable) as error:
             if isinstance(error, QuorateError) and not has_begun:
                 raise

@@ -21,7 +21,7 @@ from quorate.core.fence import write_in_flight
 from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
 from quorate.core.public_api import PublicApi
-from quorate.core.retry import Retry, retry_of
+from quorate.core.retry import OutcomeTracker, Retry, retry_of
 from quorate.hosts.model.topic_messages import Message, check_word
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
@@ -291,8 +291,9 @@ class Topic(Generic[T]):
             for key, kept in rows.under(machine, kinds[-1], self.name).items():
                 gone += [kind + key[1:] for kind in kinds if kept[0] == listener]
         kv = KV(self._group, rows.NAMESPACE)
-        for prefix in gone:
-            await kv.delete_prefix(prefix, timeout=max(0.0, until - now()))
+        for at, prefix in enumerate(gone):
+            with OutcomeTracker(may_be_applied=at > 0):
+                await kv.delete_prefix(prefix, timeout=max(0.0, until - now()))
         return bool(gone)
 
     async def purge(self, *, timeout: float | None = None) -> int:

@@ -20,6 +20,7 @@ from typing import Any, Final, TypedDict
 from langgraph.checkpoint.base import Checkpoint
 
 from quorate import NotCommitted, Record, Unreadable, UsageError, delete, exists, put
+from quorate.hosts.adapters.kv_helpers import after_writes
 from quorate.hosts.adapters.langgraph.kv_port import KvPort, batches, digest, segment
 from quorate.hosts.adapters.langgraph.pending_writes import PendingWrites
 
@@ -354,8 +355,9 @@ class Checkpoints:
                     rows[group.prefix + "copied"] = writes
                 rows[group.prefix + RECORD] = {**group.stored, "thread": target}
         puts = [put(new + key.removeprefix(old), value) for key, value in rows.items()]
-        for batch in batches(puts):
-            await self.keys.write([*batch, *self.renewal(new)])
+        for at, batch in enumerate(batches(puts)):
+            with after_writes(at):
+                await self.keys.write([*batch, *self.renewal(new)])
 
 
 # --------------------------------------------------------------------------------------------------

@@ -27,7 +27,7 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 import quorate
 import quorate.sync
 from quorate import NotCommitted, NotFound, Unavailable, UsageError
-from quorate.hosts.adapters.kv_helpers import check_ttl
+from quorate.hosts.adapters.kv_helpers import after_writes, check_ttl
 from quorate.hosts.adapters.langgraph import retention
 from quorate.hosts.adapters.langgraph.checkpoints import (
     ATTEMPTS_MAX,
@@ -412,12 +412,13 @@ class QuorateSaver(BaseCheckpointSaver[int]):
         if strategy not in ("keep_latest", "delete"):
             raise UsageError(f"strategy must be 'keep_latest' or 'delete', not {strategy!r}")
         for home in map(thread_prefix, _ids(thread_ids)):
-            if strategy == "delete":
-                await self._keys.once("delete_prefix", home)
-                index, alive = expiry_keys(home)
-                await self._keys.delete([index], ~quorate.exists(alive))
-            else:
-                await retention.trim(self._keys, home, home + "c/", retention.newest(1))
+            with after_writes():
+                if strategy == "delete":
+                    await self._keys.once("delete_prefix", home)
+                    index, alive = expiry_keys(home)
+                    await self._keys.delete([index], ~quorate.exists(alive))
+                else:
+                    await retention.trim(self._keys, home, home + "c/", retention.newest(1))
 
     prune, aprune = _both_forms(_prune)
 
@@ -432,7 +433,8 @@ class QuorateSaver(BaseCheckpointSaver[int]):
 
         if runs := set(_ids(run_ids)):
             async for home in self._checkpoints.threads():
-                await retention.trim(self._keys, home, home + "c/", others, undo=True)
+                with after_writes():
+                    await retention.trim(self._keys, home, home + "c/", others, undo=True)
 
     delete_for_runs, adelete_for_runs = _both_forms(_delete_for_runs)
 

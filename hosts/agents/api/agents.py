@@ -482,7 +482,9 @@ class Agents(PublicApi):
                 raise error
             if failed_starts.is_lost_start(self._group.machine, now):
                 raise failed_starts.host_lost(name)
-            if not await self._directory.wait(name, until) and self._now() >= until:
+            with OutcomeTracker(may_be_applied=True):
+                has_changed = await self._directory.wait(name, until)
+            if not has_changed and self._now() >= until:
                 text = f"agent {name!r} is still {now.status} at the deadline"
                 why = self._directory.why_unplaced(name)
                 raise Timeout(f"{text}: {why}" if why else text, outcome="unknown")

@@ -218,13 +218,14 @@ class AgentRpc:
         if host not in (members := self.context.members()):
             raise NotFound(f"host {host!r} is not a member; members are {', '.join(members)}")
         await host_overrides.store(self._group, host, change, self._left_s(until))
-        # A host that has just died keeps its row until its lease ends.
-        while host in self.parts.hosts.rows and not self._is_up(host):
-            if not await self.parts.hosts.changed.wait(until):
-                raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
-        if self._is_up(host):
-            await self._ask(host, SETTINGS, [{}, self._left_ms(until), IS_STORED], until)
-        await self.catch_up(until)
+        with OutcomeTracker(may_be_applied=True):
+            # A host that has just died keeps its row until its lease ends.
+            while host in self.parts.hosts.rows and not self._is_up(host):
+                if not await self.parts.hosts.changed.wait(until):
+                    raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
+            if self._is_up(host):
+                await self._ask(host, SETTINGS, [{}, self._left_ms(until), IS_STORED], until)
+            await self.catch_up(until)
 
     def _is_up(self, host: str) -> bool:
         return host == self._host_id or self.context.is_up(host)

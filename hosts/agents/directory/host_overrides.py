@@ -12,6 +12,7 @@ from typing import Any, Final
 from quorate.core.group.group import Group
 from quorate.core.group.kv import KV, record_of
 from quorate.core.machine.machine import Machine
+from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory.hosts import HOSTS_MAX, NAMESPACE
 
 PREFIX: Final = "override/"
@@ -33,11 +34,12 @@ def drain_keys(machine: Machine) -> list[str]:
 async def store(group: Group, host: str, change: Mapping[str, Any], timeout_s: float) -> None:
     """Store overrides, or delete those that are None or False. Raises `Unavailable`."""
     kv = KV(group, NAMESPACE)
-    for name, value in change.items():
-        if value is None or value is False:
-            await kv.delete(f"{PREFIX}{host}/{name}", timeout=timeout_s / len(change))
-        else:
-            await kv.put(f"{PREFIX}{host}/{name}", value, timeout=timeout_s / len(change))
+    for at, (name, value) in enumerate(change.items()):
+        with OutcomeTracker(may_be_applied=at > 0):
+            if value is None or value is False:
+                await kv.delete(f"{PREFIX}{host}/{name}", timeout=timeout_s / len(change))
+            else:
+                await kv.put(f"{PREFIX}{host}/{name}", value, timeout=timeout_s / len(change))
 
 
 async def prune(group: Group, members: Collection[str], timeout_s: float) -> None:
