@@ -96,7 +96,7 @@ def nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
         return []
     value = without_root(value)
     parts: Any = value
-    if isinstance(value, set | frozenset) and not is_dict:
+    if not is_dict and isinstance(parts, set | frozenset):
         members = _by_json_form(parts)
         parts = {at: members.get(_json_form(item)) for at, item in enumerate(plain)}
     elif not is_dict:

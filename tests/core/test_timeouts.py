@@ -56,7 +56,7 @@ def test_only_a_cancellation_from_outside_stays_one(is_cancelled):
     async def main():
         await fail_a_task_group()
         with pytest.raises(asyncio.CancelledError if is_cancelled else TimeoutError):
-            async with timeouts._Backport(0):
+            async with timeouts.Backport(0):
                 if is_cancelled:
                     asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
                 await asyncio.Event().wait()

@@ -69,5 +69,6 @@ def remove(installer: object) -> None:
     with _lock:
         _installers.remove(installer)
         for function, _, _ in () if _installers else _STAND_INS:
-            function.__code__ = function.__kwdefaults__["plain"].__code__
+            defaults: Any = function.__kwdefaults__
+            function.__code__ = defaults["plain"].__code__
             function.__kwdefaults__ = None
