@@ -1,6 +1,6 @@
 """Measures a crash, a graceful stop and a restart of a real host that has many dormant agents.
 
-    python -m tests.live.dormant 0 10000 100000
+    python -m tests.live.dormant 0 34000
 
 Each argument is a number of dormant agents for each of three hosts, which also have 100 busy ones.
 """
