@@ -1,4 +1,4 @@
-"""Calls into Pydantic, which is imported only when a program uses its types. It needs 2.11."""
+"""Calls into Pydantic, which is imported only when a program uses its types. It needs 2.14."""
 
 from __future__ import annotations
 
