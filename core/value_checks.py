@@ -78,6 +78,11 @@ def check_text(text: object, what: str = "a key") -> str:
     return text
 
 
+def zero_if_passed(delay: Any) -> Any:
+    """Return 0 for a negative delay, as `asyncio.sleep` treats it, and anything else unchecked."""
+    return 0 if isinstance(delay, int | float) and delay < 0 else delay
+
+
 def writable(text: str) -> str:
     """Escape invalid Unicode in a foreign error message, so that it can be sent and stored."""
     return text if text.isascii() else text.encode("utf-8", "backslashreplace").decode()

@@ -6,6 +6,7 @@ It dispatches to the chaos tests, the benchmarks or the main command line.
 from __future__ import annotations
 
 import gc
+import io
 import sys
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,9 @@ if TYPE_CHECKING:
 
 def main() -> int:
     """Run the command in `sys.argv`, and return its exit code."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):  # a closed stream is None
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     if sys.argv[1:2] == ["chaos"]:
         from quorate.chaos.cli.main import main as chaos
 

@@ -9,10 +9,11 @@ lacks becomes an object with a single key that starts with `$`:
     {"$decimal": "1.50"}
     {"$uuid": "12345678-1234-5678-1234-567812345678"}
     {"$float": "nan"}                           or inf, -inf
-    {"$map": [[key, value], ...]}               a map with a non-string key or a key starting with $
+    {"$map": [[key, value], ...]}               a map with a non-string key, or with a tag as key
 
 A stored value that this host cannot decode is shown as {"$unreadable": "why"}, and any other type
-as {"$other": "its repr"}. These two forms cannot be sent back.
+as {"$other": "its repr"}. These two forms cannot be sent back. Any other key that starts with `$`,
+such as `$schema`, is an ordinary key.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from decimal import Decimal, InvalidOperation
 from typing import Any, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
-from quorate.core.errors import Unreadable, UsageError
+from quorate.core.errors import LimitExceeded, Unreadable, UsageError
 
 NONFINITE = {"nan": math.nan, "inf": math.inf, "-inf": -math.inf}
 STRINGS: Mapping[str, Callable[[str], object]] = {
@@ -38,6 +39,7 @@ STRINGS: Mapping[str, Callable[[str], object]] = {
     "$float": NONFINITE.__getitem__,
 }
 """The tags whose body is a single string, and their parsers."""
+TAGS = frozenset(("$bytes", "$map", "$unreadable", "$other", *STRINGS))
 _AS_IS = frozenset((str, int, bool, type(None)))
 """Most fields of a long list have these types, and a call for each would stall the event loop."""
 
@@ -69,7 +71,7 @@ def to_json(value: object) -> Any:
 
 def _map_to_json(value: dict[object, object]) -> Any:
     for key in value:
-        if not isinstance(key, str) or key[:1] == "$":
+        if not isinstance(key, str) or key in TAGS:
             return {"$map": [[to_json(key), to_json(item)] for key, item in value.items()]}
     return {key: item if type(item) in _AS_IS else to_json(item) for key, item in value.items()}
 
@@ -79,7 +81,7 @@ def from_json(value: Any) -> Any:
     try:
         return _stored(value)
     except RecursionError as error:
-        raise UsageError("the JSON is nested too deep") from error
+        raise LimitExceeded("the JSON is nested too deep") from error
 
 
 def _stored(value: Any) -> Any:
@@ -88,11 +90,11 @@ def _stored(value: Any) -> Any:
     if not isinstance(value, dict):
         return value
     fields = cast("dict[str, Any]", value)
-    special = [key for key in fields if key.startswith("$")]
+    special = [key for key in fields if key in TAGS]
     if not special:
         return {key: _stored(item) for key, item in fields.items()}
     if len(fields) != 1:
-        raise UsageError(f"an object with {special[0]!r} must have no other key")
+        raise UsageError(f"an object with {special[0]!r} must have no other key, or be a $map")
     return _special(special[0], fields[special[0]])
 
 
@@ -110,7 +112,7 @@ def _special(kind: str, body: Any) -> Any:
         raise UsageError(f"{kind}: not readable: {body!r:.80}") from error
     if kind in STRINGS or kind == "$map":
         raise UsageError(f"{kind}: not a string, or a duplicate key: {body!r:.80}")
-    raise UsageError(f"{kind} is unknown: use $bytes, $map, {', '.join(STRINGS)}")
+    raise UsageError(f"{kind} cannot be stored: use $bytes, $map, {', '.join(STRINGS)}")
 
 
 def _key(key: Any) -> Any:
@@ -122,6 +124,8 @@ def parse_field(name: str, text: str) -> Any:
     """Parse the JSON text of a parameter. Raises a `UsageError` that names it."""
     try:
         return parse(text)
+    except LimitExceeded:
+        raise
     except UsageError as error:
         hint = """write an object as '{"a": 1}', and a string in JSON quotes ('"hello"')"""
         raise UsageError(f"{name}={text!r:.60}: {error}; {hint}") from error
@@ -136,7 +140,7 @@ def parse(text: bytes | str) -> Any:
     except UsageError:
         raise
     except RecursionError as error:
-        raise UsageError("the JSON is nested too deep") from error
+        raise LimitExceeded("the JSON is nested too deep") from error
     except ValueError as error:
         raise UsageError(f"not JSON: {error}") from error
 

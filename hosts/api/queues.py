@@ -20,7 +20,6 @@ from quorate.hosts.api.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
     After,
-    Amount,
     Empty,
     Limit,
     PageRequest,
@@ -368,7 +367,7 @@ async def _purge(call: Call, name: str, status: str, *, delete: bool) -> int:
 
 
 Priority = Literal["", "high", "normal", "low"]
-Delay = Annotated[Amount | None, "Seconds before the job may run", NULLABLE]
+Delay = Annotated[float | None, "Seconds before the job may run", NULLABLE]
 Key = Annotated[str | None, "Groups jobs, which take turns by key and share its limit"]
 Expires = Annotated[Seconds | None, "Seconds within which a worker must start the job"]
 
@@ -659,7 +658,7 @@ async def extend(call: Call, request: ExtendJob) -> Id:
 
 
 class ReleaseJob(TakenJob):
-    delay: Annotated[Amount | None, "Seconds until the job can be taken again", NULLABLE] = None
+    delay: Annotated[float | None, "Seconds until the job can be taken again", NULLABLE] = None
 
 
 @Operation(

@@ -19,7 +19,6 @@ from quorate.hosts.api.fields import (
     LIST_ITEMS_MAX,
     NULLABLE,
     After,
-    Amount,
     Empty,
     Header,
     Limit,
@@ -271,7 +270,7 @@ async def count(call: Call, request: CountRuns) -> RunCounts:
 
 
 class StartRun(MethodCall):
-    delay: Annotated[Amount | None, "Seconds before the run starts", NULLABLE] = None
+    delay: Annotated[float | None, "Seconds before the run starts", NULLABLE] = None
     key: Annotated[Word | None, "Limit how many runs with this key execute at once"] = None
     key_limit: Annotated[int | None, "That number; by default, what the method declares"] = None
 

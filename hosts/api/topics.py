@@ -292,6 +292,7 @@ watch = Operation(
 
 # --- Members of consumer groups -------------------------------------------------------------------
 
+Wait = Annotated[float, Meta(le=WEEK_S)]
 Delay = Annotated[float, Meta(ge=0, le=WEEK_S)]
 
 
@@ -445,7 +446,7 @@ async def extend(call: Call, request: HeldMessage) -> Cursor:
 
 
 class ReleaseMessage(HeldMessage):
-    delay: Annotated[Delay | None, "Seconds until the message can be taken again"] = None
+    delay: Annotated[Wait | None, "Seconds until the message can be taken again"] = None
 
 
 @Operation(
@@ -465,7 +466,8 @@ async def release(call: Call, request: ReleaseMessage) -> Cursor:
     A token that no longer holds the message gets 200 and changes nothing.
     """
     held = _held(request)
-    return await _end(call, held, held.postponed(request.delay) if request.delay else {})
+    delay = request.delay or 0
+    return await _end(call, held, held.postponed(delay) if delay > 0 else {})
 
 
 # --- Dead letters and listeners -------------------------------------------------------------------

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing, asynccontextmanager
 from typing import Any, Self, cast
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.cli.api_urls import base
 from quorate.hosts.cli.api_urls import query as query_text
 from quorate.hosts.cli.blocking import pause
@@ -33,6 +33,8 @@ SLACK_S = 1.0
 PROBE_S = 1.0
 """A host that takes longer to answer the readiness probe is tried after the others."""
 TIMEOUT_MAX_S = 3600
+HEADER_BYTES_MAX = (16 << 10) - 64
+"""A host answers a longer URL or header without a problem object, as another server would."""
 FOLLOW_TRIES = 120
 FOLLOW_AGAIN_S = 0.5
 
@@ -86,7 +88,8 @@ class AdminClient:
 
         `returned` maps response headers to the keys under which they are added to the result.
         """
-        data = None if body is ... else json.dumps(body).encode()
+        text = "" if body is ... else json.dumps(body, ensure_ascii=False, separators=(",", ":"))
+        data = text.encode(errors="backslashreplace") or None
         sent = {**(headers or {}), **({"Content-Type": "application/json"} if data else {})}
         request = Request(method, self._target(path, query or {}), sent, data)
         with await self._answered(request) as exchange:
@@ -161,6 +164,9 @@ class AdminClient:
 
     async def _answered(self, request: Request) -> Exchange:
         """Return the exchange with the first host that handles the request successfully."""
+        for text in (request.target, *request.headers.values()):
+            if len(text.encode(errors="replace")) > HEADER_BYTES_MAX:
+                raise LimitExceeded(f"a key, name or option is too long: {text[:60]!r}...")
         for name, text in request.headers.items():
             if not text.isprintable():
                 raise UsageError(

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import io
 import json
 import re
 from collections.abc import Callable, Iterator
 from importlib import import_module
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, get_origin
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.api import table
 from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli.api_urls import segment
@@ -27,6 +29,7 @@ Ask = Callable[[Any, str, str], argparse.ArgumentParser]
 
 COMMON: Final = frozenset(("command", "verb", "version", "json", "admin", "ca", "token", "timeout"))
 """Every command has these attributes. A field of such a name is stored with a trailing `_`."""
+INPUT_LINES_MAX: Final = 1_000_000
 
 
 def _declared(name: str) -> Iterator[tuple[Operation, Command]]:
@@ -181,9 +184,18 @@ def _read_input(fields: list[Field], args: argparse.Namespace) -> None:
         if words.count("-") + is_read > 1:
             raise UsageError("only one value can be -, because standard input is read once")
         if "-" in words:
-            is_read, at, lines = True, words.index("-"), read_lines(open_input())
-            words[at : at + 1] = filter(str.strip, lines) if name == "values" else ["".join(lines)]
+            is_read, at = True, words.index("-")
+            text = "".join(read_lines(open_input(), as_one=True))
+            words[at : at + 1] = _split_values(text) if name == "values" else [text]
         setattr(args, name, words if isinstance(given, list) else words[0])
+
+
+def _split_values(text: str) -> list[str]:
+    """Return the lines that are not blank. Raises `LimitExceeded`."""
+    lines = list(islice(filter(str.strip, io.StringIO(text, newline="")), INPUT_LINES_MAX + 1))
+    if len(lines) > INPUT_LINES_MAX:
+        raise LimitExceeded(f"standard input has more than {INPUT_LINES_MAX} values: split it")
+    return lines
 
 
 def _from_json(field: Field, given: str | list[str], args: argparse.Namespace) -> Any:
@@ -196,7 +208,7 @@ def _from_json(field: Field, given: str | list[str], args: argparse.Namespace) -
     except UsageError as error:
         if "as_text" not in args:
             raise
-        raise UsageError(f"{error}, or pass --text") from error
+        raise type(error)(f"{error}, or pass --text") from error
 
 
 async def _send(

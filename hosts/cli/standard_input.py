@@ -6,8 +6,11 @@ import io
 import sys
 from collections.abc import Iterator
 
-from quorate.core.errors import UsageError
+from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.settings.text_files import not_utf8
+
+INPUT_CHARS_MAX = 16 << 20
+"""Four times the limit of a request, because the indentation of JSON is not sent."""
 
 
 def open_input() -> io.BufferedReader:
@@ -20,14 +23,19 @@ def open_input() -> io.BufferedReader:
     return open(sys.stdin.fileno(), "rb", closefd=False)
 
 
-def read_lines(file: io.BufferedReader) -> Iterator[str]:
-    """Yield lines with their endings as they arrive, then close the file. Raises `UsageError`."""
+def read_lines(file: io.BufferedReader, *, as_one: bool = False) -> Iterator[str]:
+    """Yield lines with their endings as they arrive, or all of them `as_one`, then close the file.
+
+    Raises `UsageError`, and `LimitExceeded` without reading the rest of the input.
+    """
     encoding = sys.stdin.encoding if file.isatty() else "utf-8-sig"
     try:
         with io.TextIOWrapper(file, encoding, newline="") as text:
-            for line in text:
+            while line := (text.read if as_one else text.readline)(INPUT_CHARS_MAX + 1):
                 if "\0" in line:  # ASCII text in a wider encoding is valid UTF-8
                     raise not_utf8("standard input")
+                if len(line) > INPUT_CHARS_MAX:
+                    raise LimitExceeded("standard input is over the limit of 4 MiB for a request")
                 yield line
     except UnicodeDecodeError:
         raise not_utf8("standard input") from None

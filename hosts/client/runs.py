@@ -15,6 +15,7 @@ from quorate.core.background_calls import call_context
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.pagination import LocalPages, Page, check_limit, following
+from quorate.core.value_checks import zero_if_passed
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.runs.concurrency_keys import check_key, check_not_limited
 from quorate.hosts.agents.runs.listing import Order, Query
@@ -173,6 +174,7 @@ class RemoteRuns(Runs):
         **change: Unpack[WriteKeywords],
     ) -> Run[R]:
         taken = _taken(call, "runs.start()", misplaced)
+        delay = zero_if_passed(delay)  # hosts of the previous release refuse a negative one
         named = change.get("request_id") or taken.options.get("request_id")
         change["request_id"] = named or f"{self._transport.rng.getrandbits(80):020x}"
         key, limit = check_key(key, key_limit)

@@ -14,6 +14,7 @@ from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
 from quorate.core.public_api import PublicApi
 from quorate.core.typed.details import unmarked
+from quorate.core.value_checks import zero_if_passed
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, describe_large, encoded
@@ -228,7 +229,7 @@ class Job(PublicApi, Awaitable[Any], Generic[T]):
             Unavailable: The cluster did not answer in time. `outcome` says whether the change may
                 have happened.
         """
-        await self._settle("release", checks.seconds("delay", delay, 0), change)
+        await self._settle("release", checks.seconds("delay", zero_if_passed(delay), 0), change)
 
     async def retry(self, **change: Unpack[WriteKeywords]) -> None:
         """Requeue a failed job and reset its attempt count.

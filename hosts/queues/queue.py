@@ -41,6 +41,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import PAGE_ROWS, Page, Pages
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import V, check_type
+from quorate.core.value_checks import zero_if_passed
 from quorate.hosts.agents.activation.activation import activation_of
 from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.hooks import Delivery
@@ -189,7 +190,7 @@ class Queue(Generic[V]):
         Args:
             value: The input for the job's handler.
             priority: "high", "normal" or "low".
-            delay: Seconds before a worker can take the job.
+            delay: Seconds before a worker can take the job. A negative delay means now.
             key: Groups jobs, for example by tenant. The keys of a queue take turns, and the
                 queue's `key_limit` limits how many jobs of one key run at once.
             expires: Seconds from now within which a worker must start the job. Otherwise it fails.
@@ -212,6 +213,7 @@ class Queue(Generic[V]):
                 have happened.
         """
         data = self._encoded(value)
+        delay = zero_if_passed(delay)
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         if (turn := committing_turn(delivery, self._jobs)) is not None:
             return (await self._put_with(turn, {"": data}, options, delivery, change))[0]
@@ -319,6 +321,7 @@ class Queue(Generic[V]):
         """
         if isinstance(values, str | bytes | dict) or not hasattr(values, "__iter__"):
             raise UsageError("put_many() takes a list of values; use put() for a single value")
+        delay = zero_if_passed(delay)
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         data = [self._encoded(value) for value in values]
         by_suffix = {f":{at}": encoded for at, encoded in enumerate(data)}

@@ -13,6 +13,7 @@ from quorate.core.codec import without_details
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine.limits import REMINDER_BYTES_MAX, REMINDER_ID_BYTES_MAX
 from quorate.core.machine.records import Reminder
+from quorate.core.value_checks import zero_if_passed
 from quorate.hosts.model.envelope import encode_within
 
 EVERY_MIN_S: Final = 0.1
@@ -51,7 +52,7 @@ def plan(now_ms: int, *, after: float | None, at: float | None, every: float | N
     if at is not None:
         due_ms = round(_seconds("at", at, 0.0) * 1000)
     elif after is not None:
-        due_ms = now_ms + round(_seconds("after", after, 0.0) * 1000)
+        due_ms = now_ms + round(_seconds("after", zero_if_passed(after), 0.0) * 1000)
     else:
         due_ms = now_ms + period_ms
     return Plan(due_ms, period_ms)

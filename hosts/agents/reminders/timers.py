@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core import clock, tracing
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
+from quorate.core.value_checks import zero_if_passed
 from quorate.hosts.agents.reminders.retries import describe_error
 from quorate.hosts.model.log_context import working
 from quorate.hosts.model.turn import current_turn
@@ -80,6 +81,7 @@ class Timers:
             raise UsageError(f"timer(work): give it a function without arguments, not {work!r:.60}")
         if after is None and every is None:
             raise UsageError("timer() needs after= or every=")
+        after = zero_if_passed(after)
         _check("after", after, 0.0)
         _check("every", every, EVERY_MIN_S)
         if self._stopped or activation.is_fenced:

@@ -8,6 +8,7 @@ doubles.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left
 from datetime import datetime, timedelta
 from typing import Final
@@ -21,6 +22,34 @@ EVERY_MIN_S: Final = 1.0
 EVERY_MAX_S: Final = 100 * 365 * 86_400.0
 LINE_CHARS_MAX: Final = 400
 HOURS_A_DAY: Final = 24
+NICKNAMES: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+STEPS_MAX: Final = {"weekday": 7, "month": 12, "day": 31, "hour": 24, "minute": 60, "second": 60}
+"""The number of values of each field, from the last field to the first."""
+_TO_SUNDAY: Final = re.compile(r"(?i)\b([1-7]|mon|tue|wed|thu|fri|sat)-(?:sun|0)\b(?=\S*\s*$)")
+
+
+def basic_form(line: str) -> str:
+    """Rewrite a nickname or a range that ends on Sunday in the syntax that cronsim reads."""
+    return NICKNAMES.get(line.strip().lower()) or _TO_SUNDAY.sub(r"\1-7", line)
+
+
+def check_steps(line: str) -> None:
+    """Raise `UsageError` if a valid expression has a step that cron would ignore."""
+    for field, (unit, step_max) in zip(reversed(line.split()), STEPS_MAX.items(), strict=False):
+        for start, step in re.findall(r"([^,]+)/(\d+)", field):
+            if int(step) > (1 if start.upper() in ("L", "LW") else step_max):
+                raise UsageError(
+                    f"every={line!r:.60}: {start}/{step} matches only one {unit}, because a step "
+                    "cannot reach beyond its field; for an interval, give every= in seconds"
+                )
 
 
 def next_due_ms(every: object, tz: str, *, due_ms: int, now_ms: int) -> int:
@@ -53,6 +82,8 @@ def _by_cron(line: str, zone: ZoneInfo, now_s: int) -> int:
     try:
         if len(line) > LINE_CHARS_MAX:
             raise CronSimError(f"more than {LINE_CHARS_MAX} characters")
+        if "@" in (basic := basic_form(line)):
+            raise CronSimError(f"the nicknames are {', '.join(NICKNAMES)}")
         # cronsim gets times without a zone: its own daylight saving rule depends on whether a
         # field starts with a star, so that `*/2` and `0-23/2` would differ.
         local = datetime.fromtimestamp(now_s, zone).replace(tzinfo=None)
@@ -60,13 +91,14 @@ def _by_cron(line: str, zone: ZoneInfo, now_s: int) -> int:
         first_s, second_s = _readings(local, zone)
         if now_s < second_s:  # earlier times of day are about to come again
             starts.append(local - timedelta(seconds=second_s - first_s))
-        found = [due_s for start in starts if (due_s := _first(line, start, zone, now_s))]
+        found = [due_s for start in starts if (due_s := _first(basic, start, zone, now_s))]
         if found:
             return min(found) * 1000
     except (CronSimError, ValueError) as error:
         raise UsageError(
             f"every={line!r:.60}: {str(error).lower()}; a cron expression has minute, hour, day, "
-            "month and weekday, as in '0 7 * * mon-fri'; with six fields, the first is the second"
+            "month and weekday, as in '0 7 * * mon-fri'; with six fields, the first is the second; "
+            "a range must ascend, so write 22-2 as 22-23,0-2"
         ) from error
     raise UsageError(f"every={line!r:.60} is never due")
 

@@ -21,6 +21,7 @@ from quorate.core.machine import commands, results
 from quorate.core.pagination import LocalPages, Page, Pages, check_limit, paged
 from quorate.core.public_api import PublicApi
 from quorate.core.retry import Retry
+from quorate.core.value_checks import zero_if_passed
 from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, split_type_info
 from quorate.hosts.agents.runs import retention
@@ -164,7 +165,7 @@ class Runs(PublicApi):
         Args:
             call: A call on a proxy that has not been awaited, such as `writer.report("tea")`.
             *misplaced: Not accepted. The arguments of the method belong inside `call`.
-            delay: Seconds until the run begins.
+            delay: Seconds until the run begins. A negative delay means now.
             key: Limits how many runs with this key execute at once in the whole cluster. The
                 others wait, and begin in the order of their starts.
             key_limit: That number. Defaults to the method's `@quorate.durable(key_limit=...)`.
@@ -184,7 +185,7 @@ class Runs(PublicApi):
             Unavailable: The cluster did not answer in time.
         """
         taken, group = _taken(call, "runs.start()", misplaced), self._group
-        delay_s = check_seconds("delay=", delay) or 0.0
+        delay_s = check_seconds("delay=", zero_if_passed(delay)) or 0.0
         key, limit = check_key(key, key_limit)
         limit = limit or taken.known.key_limit_runs
         named = request_id or taken.options.get("request_id")

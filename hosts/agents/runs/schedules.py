@@ -20,7 +20,8 @@ from quorate.core import codec
 from quorate.core.errors import NotFound, Refused, Timeout, UsageError
 from quorate.core.machine import commands, results
 from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.hosts.agents.runs import concurrency_keys
+from quorate.core.version import SAFE_DEFAULTS_VERSION
+from quorate.hosts.agents.runs import concurrency_keys, cron
 from quorate.hosts.agents.runs import schedule_times as times
 from quorate.hosts.agents.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
 from quorate.hosts.agents.runs.schedule_times import ScheduleRow
@@ -148,7 +149,12 @@ class Schedules(LeaderTask):
 
     def planned(self, row: ScheduleRow) -> ScheduleRow:
         """Return the row with its first time. Raises `UsageError`."""
-        return times.first(row, self._now())
+        row = times.first(row, self._now())
+        if isinstance(row.every, str):
+            if self._group.machine.command_version < SAFE_DEFAULTS_VERSION:  # any host may lead
+                return row._replace(every=cron.basic_form(row.every))
+            cron.check_steps(row.every)
+        return row
 
     async def set(self, name: str, wanted: ScheduleRow | None, left_s: float) -> None:
         """Create, change or (with None) delete a schedule. Unchanged timing keeps its next run

@@ -25,6 +25,7 @@ from typing import (
 from quorate.core.errors import UsageError
 from quorate.core.retry import Retry, retry_of
 from quorate.core.typed import TypeForm, V, check_type
+from quorate.core.value_checks import zero_if_passed
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.runs.output import EventChannel
@@ -119,8 +120,7 @@ def check_seconds(what: str, given: object) -> float | None:
 
 
 def _check_wait(what: str, given: object) -> float | None:
-    """Like `check_seconds`, but a time that has passed counts as 0, as in `asyncio.sleep`."""
-    return check_seconds(what, 0 if isinstance(given, int | float) and given < 0 else given)
+    return check_seconds(what, zero_if_passed(given))
 
 
 @overload
