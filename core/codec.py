@@ -25,7 +25,7 @@ from typing import Any, Final
 import cbor2
 
 from quorate.core.clock import fresh_random  # tidy-ok: the mark that tells leftover bytes
-from quorate.core.errors import Unreadable, UsageError  # tidy-ok: errors lie below everything
+from quorate.core.errors import LimitExceeded, Unreadable, UsageError  # tidy-ok: lowest layer
 from quorate.core.typed import as_plain  # tidy-ok: the half of this file that needs no cbor2
 from quorate.core.typed.details import (  # tidy-ok: as above
     MarkedValue,
@@ -33,7 +33,7 @@ from quorate.core.typed.details import (  # tidy-ok: as above
     UnsetKey,
     with_details,
 )
-from quorate.core.typed.exact_types import exact_form  # tidy-ok: as above
+from quorate.core.typed.exact_types import VISITS_MAX, exact_form  # tidy-ok: as above
 from quorate.core.typed.zones import (  # tidy-ok: as above
     find_zone,
     in_zone,
@@ -42,11 +42,14 @@ from quorate.core.typed.zones import (  # tidy-ok: as above
     zoned_text,
 )
 from quorate.core.value_checks import (  # tidy-ok: the half of this file that needs no cbor2
+    ENCODED_BYTES_MAX,
+    FIXED_SIZE,
     INT_BITS_MAX,
     READ_DEPTH_MAX,
-    SCALARS,
     VALUE_DEPTH_MAX,
     VALUE_ITEMS_MAX,
+    SizeBudget,
+    check_size,
     check_value,
     fits,
     is_odd_time,
@@ -181,26 +184,30 @@ def encode_value(
     Compare two results only after `without_details`.
 
     Raises:
-        UsageError: The value has an unsupported type, a cycle, too many levels or more than a
-            million items. The message names the type and its path in the value.
+        UsageError: The value has an unsupported type. The message names its path in the value.
+        LimitExceeded: The value has a cycle, or too many levels, items or bytes.
     """
     try:
         kind = type(value)
         if (
-            kind in SCALARS
+            ((kind is str or kind is bytes) and len(value) <= ENCODED_BYTES_MAX)  # pyright: ignore[reportArgumentType]
             or (kind is int and -1 < value < 1 << 64)  # pyright: ignore[reportOperatorIssue]
+            or kind in FIXED_SIZE
             or fits(value, depth_max)
         ):
             return _cbor_dumps(value)
         if isinstance(value, MarkedValue):
             return value.data
-        with suppress(Exception):  # the walks below are needed
-            plain = exact_form(value, iter(range(VALUE_ITEMS_MAX)), depth_max - 1)
+        try:
+            plain = exact_form(value, SizeBudget(VISITS_MAX), depth_max - 1)
             data = _cbor_dumps(plain)
             if len(data) <= VALUE_ITEMS_MAX or fits(plain, depth_max - 1):  # a byte for each item
                 return data
+        except Exception as error:  # the walks below are needed
+            if isinstance(error, LimitExceeded):
+                check_size(value, depth_max)
         with suppress(Exception):  # the general path finds another form, or the reason
-            plain = exact_form(value, iter(range(VALUE_ITEMS_MAX)))
+            plain = exact_form(value, SizeBudget(VISITS_MAX))
             if fits(plain, depth_max - 1):  # a member of an enum counts as a level
                 detailed = with_details(value, plain, keeps_unset)
                 return _cbor_dumps(plain) if detailed is plain else recode(detailed)
@@ -220,10 +227,13 @@ def encode_value(
 
 def _plain(value: object, depth_max: int) -> object:
     """Validate the value, and convert declared types such as dataclasses to plain values."""
+    check_size(value, depth_max)
     if check_value(value, depth_max):
         return value
     try:
         made = as_plain(value)
+    except LimitExceeded:
+        raise
     except (TypeError, ValueError) as error:
         raise UsageError(f"the value cannot be stored or sent: {error}") from error
     check_value(made, depth_max)

@@ -147,7 +147,7 @@ def _values() -> dict[str, bytes]:
             try:
                 values[name] = codec.encode_value(value)
             except UsageError as error:
-                raise UsageError(f"the variable {name!r} cannot be propagated: {error}") from error
+                raise type(error)(f"the variable {name!r} cannot be propagated: {error}") from error
     if values and (size_bytes := _size_bytes(values)) > VALUES_BYTES_MAX:
         raise LimitExceeded(
             f"the propagated variables ({', '.join(values):.200}) have {size_bytes} bytes, "

@@ -6,14 +6,17 @@ The checks match what `codec.py` can decode. `fits` is a fast check that may rej
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Collection
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from itertools import islice
 from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
-from quorate.core.errors import UsageError  # tidy-ok: errors lie below everything
+from quorate.core.errors import LimitExceeded, UsageError  # tidy-ok: errors lie below everything
 
 JSON_TYPES: Final[dict[str, tuple[type, ...]]] = {
     "null": (type(None),),
@@ -34,9 +37,14 @@ VALUE_DEPTH_MAX: Final = 32
 READ_DEPTH_MAX: Final = 48
 """The maximum nesting when decoding. It is higher because CRDTs wrap whole values."""
 VALUE_ITEMS_MAX: Final = 1_000_000
+ENCODED_BYTES_MAX: Final = 40 << 20
+"""No larger value is encoded. Callers have lower limits, which they check on the exact size."""
 
 SCALARS: Final = frozenset((str, bytes, bool, float, type(None)))
 """Types whose values need no inspection."""
+FIXED_SIZE: Final = SCALARS - {str, bytes}
+_SHORT_CHARS: Final = 24
+"""The limit on items already bounds the size of such strings, so `fits` does not add them up."""
 _LEVELS: Final[dict[type, int]] = {
     **dict.fromkeys((*SCALARS, bytearray), 0),
     **dict.fromkeys((date, UUID, datetime), 1),
@@ -46,6 +54,8 @@ _LEVELS: Final[dict[type, int]] = {
 _KEYS: Final = SCALARS | {int, date, UUID}
 """Distinct keys of these types are still distinct after decoding."""
 _BUILT_IN: Final = (str, bytes, int, float, list, tuple, dict, date, Decimal, UUID)
+_STRINGS: Final = (str, bytes, bytearray)
+_COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 _PLAIN_INT_BITS: Final = 64
 _NO_LEVELS: Final = 1 << 10
 _MINUTE: Final = timedelta(minutes=1)
@@ -53,9 +63,13 @@ _MINUTE: Final = timedelta(minutes=1)
 
 def is_simple(value: object) -> bool:
     """Return whether the value is an immutable scalar that is certainly valid."""
-    if type(value) is str:
-        return value.isascii()  # other strings may be invalid Unicode
-    return value.bit_length() <= _PLAIN_INT_BITS if type(value) is int else type(value) in SCALARS
+    if type(value) is str:  # other strings may be invalid Unicode
+        return value.isascii() and len(value) <= ENCODED_BYTES_MAX
+    if type(value) is bytes:
+        return len(value) <= ENCODED_BYTES_MAX
+    return (
+        value.bit_length() <= _PLAIN_INT_BITS if type(value) is int else type(value) in FIXED_SIZE
+    )
 
 
 def are_simple(values: tuple[object, ...]) -> bool:
@@ -88,40 +102,134 @@ def writable(text: str) -> str:
     return text if text.isascii() else text.encode("utf-8", "backslashreplace").decode()
 
 
-def fits(value: object, depth_max: int) -> bool:
-    """Return True if the value is certainly valid and plain. Otherwise, call `check_value`."""
+class SizeBudget:
+    """What is left of the limits of one value.
+
+    A small object graph can refer to one part many times, and then be huge once it is encoded. A
+    walk therefore spends for the parts of a container before it collects them.
+    """
+
+    __slots__ = ("_items", "_size_bytes")
+
+    def __init__(self, items_max: int = VALUE_ITEMS_MAX) -> None:
+        self._items = items_max
+        self._size_bytes = ENCODED_BYTES_MAX
+
+    def spend(self, items: int, size_bytes: int = 0) -> bool:
+        """Return True, or raise `LimitExceeded` if the budget is used up."""
+        self._items -= items
+        self._size_bytes -= size_bytes
+        if self._items < 0:
+            raise LimitExceeded(
+                f"the value holds more than {VALUE_ITEMS_MAX} items, or contains itself: split it"
+            )
+        if self._size_bytes < 0:
+            raise LimitExceeded(
+                f"the value has more than {ENCODED_BYTES_MAX} bytes once it is encoded, and the "
+                "highest limit is 32 MiB: split it, or keep it outside the cluster"
+            )
+        return True
+
+
+def fits(value: object, depth_max: int, budget: SizeBudget | None = None) -> bool:
+    """Return True if the value is certainly valid and plain. Otherwise, call `check_value`.
+
+    A `budget` is charged for a value that fits, and may raise `LimitExceeded`.
+    """
     level: list[Any] = [value]
-    items = 0
-    for room in range(depth_max, -1, -1):
+    items = size_bytes = 0
+    room = depth_max
+    while room >= 0:
         below: list[object] = []
         for item in level:
             kind: Any = type(item)  # pyright: ignore[reportUnknownVariableType]
             if kind is str:
+                if len(item) > _SHORT_CHARS:
+                    size_bytes += len(item)
+            elif (kind is int and item.bit_length() <= _PLAIN_INT_BITS) or kind in FIXED_SIZE:
                 continue
-            if kind is dict:
+            elif kind is list or kind is tuple:
+                if (items := items + len(item)) > VALUE_ITEMS_MAX:
+                    return False
+                below += item
+            elif kind is dict:
+                if (items := items + len(item)) > VALUE_ITEMS_MAX:
+                    return False
                 below += item.values()
                 for key in item:
                     if type(key) is not str:
-                        if type(key) not in _KEYS:
+                        if type(key) not in _KEYS or (items := items + 1) > VALUE_ITEMS_MAX:
                             return False
                         below.append(key)
-            elif kind is list or kind is tuple:
-                below += item
-            elif kind is int:
-                bits = item.bit_length()
-                if bits > _PLAIN_INT_BITS and (bits > INT_BITS_MAX or not room):
+                    elif len(key) > _SHORT_CHARS:
+                        size_bytes += len(key)
+            elif kind is bytes:
+                size_bytes += len(item)
+            else:
+                size_bytes += _own_bytes(item)
+                if size_bytes > ENCODED_BYTES_MAX or not _fits_in_levels(item, room):
                     return False
-            elif (
-                _LEVELS.get(kind, _NO_LEVELS) > room
-                or (kind is datetime and is_odd_time(item))
-                or (kind is Decimal and _is_odd_number(item))
-            ):
-                return False
-        items += len(below)
-        if not below or items > VALUE_ITEMS_MAX:
-            return not below
+        if not below:
+            return size_bytes <= ENCODED_BYTES_MAX and (
+                budget is None or budget.spend(items, size_bytes)
+            )
         level = below
+        room -= 1
     return False
+
+
+def _fits_in_levels(item: Any, room: int) -> bool:
+    """Return whether a value of a less common type is certainly a valid scalar."""
+    kind = type(cast(object, item))
+    if kind is int:
+        return room > 0 and item.bit_length() <= INT_BITS_MAX
+    return _LEVELS.get(kind, _NO_LEVELS) <= room and not (
+        (kind is datetime and is_odd_time(item)) or (kind is Decimal and _is_odd_number(item))
+    )
+
+
+def _own_bytes(item: object) -> int:
+    """Return at most the encoded size of a scalar that can be long, and otherwise 0."""
+    if isinstance(item, _STRINGS):
+        return len(item)
+    if isinstance(item, int):
+        return item.bit_length() // 8
+    return len(str(item)) // 4 if type(item) is Decimal else 0
+
+
+def check_size(value: object, depth_max: int = VALUE_DEPTH_MAX) -> None:
+    """Raise `LimitExceeded` if a value of any types is too large to convert and encode.
+
+    The depth is exact only in `check_value`, because a root model adds no level once converted.
+    """
+    budget = SizeBudget()
+    level: list[Any] = [value]
+    for _ in range(2 * depth_max + 1):
+        below: list[object] = []
+        for item in level:
+            parts = _all_parts(item, budget)
+            budget.spend(len(parts), 0 if parts else _own_bytes(item))
+            below += parts
+        if not (level := below):
+            return
+    check_value(value, depth_max)  # it names the path, unless that leads through a model
+    raise LimitExceeded(f"the value is nested deeper than {depth_max} levels, or contains itself")
+
+
+def _all_parts(item: Any, budget: SizeBudget) -> Collection[object]:
+    """Return the items of a container or an object, and charge for the keys that are strings."""
+    if type(item) in _LEVELS or type(item) is int:
+        return ()
+    if isinstance(item, dict):
+        mapping = cast("dict[object, object]", item)
+        keys = [key for key in islice(mapping, VALUE_ITEMS_MAX) if type(key) is not str]
+        budget.spend(0, sum(len(key) for key in mapping if type(key) is str))
+        return [*keys, *mapping.values()] if keys else mapping.values()
+    if isinstance(item, _COLLECTIONS):
+        return cast("Collection[object]", item)
+    if is_model(type(cast(object, item))):
+        return [*vars(item).values(), *(item.model_extra or {}).values()]
+    return [part for _, part in parts_of(item) or ()]
 
 
 def is_odd_time(item: datetime) -> bool:
@@ -195,29 +303,29 @@ def check_value(value: object, depth_max: int = VALUE_DEPTH_MAX) -> bool:
     """
     plain = True
     level: list[tuple[object, str]] = [(value, "value")]
-    items = 0
+    budget = SizeBudget()
     for room in range(depth_max, -1, -1):
         below: list[tuple[object, str]] = []
         for item, path in level:
             declared = parts_of(item)
             if declared is None:
-                below += _children(item, path)
+                children = _children(item, path)
             else:
                 plain = False
-                below += [(child, path + place) for place, child in declared]
-            if items + len(below) > VALUE_ITEMS_MAX:
-                raise UsageError(f"the value holds more than {VALUE_ITEMS_MAX} items: split it")
+                children = [(child, path + place) for place, child in declared]
+            if children:
+                budget.spend(len(children))
+                below += children
             if room < 3 and _levels(item) > room:
-                raise UsageError(
+                raise LimitExceeded(
                     f"{path[:120]} is a {type(item).__name__} nested {depth_max - room} levels "
                     f"deep, and needs {_levels(item)} more itself; the limit is {depth_max}, so "
                     "flatten the value"
                 )
         if not below:
             return plain
-        items += len(below)
         level = below
-    raise UsageError(
+    raise LimitExceeded(
         f"the value is nested deeper than {depth_max} levels, or contains itself, at "
         f"{level[0][1][:120]}: flatten it"
     )
@@ -248,7 +356,7 @@ def _children(item: object, path: str) -> list[tuple[object, str]]:
         return [(child, f"{path}[{at}]") for at, child in enumerate(sequence)]
     elif isinstance(item, int):
         if item.bit_length() > INT_BITS_MAX:
-            raise UsageError(f"{path} is an integer of more than {INT_BITS_MAX} bits")
+            raise LimitExceeded(f"{path} is an integer of more than {INT_BITS_MAX} bits")
     elif kind is datetime:
         _check_time(cast("datetime", item), path)
     elif kind is Decimal:
@@ -277,6 +385,6 @@ def _check_number(item: Decimal, path: str) -> None:
         )
     digits = len(item.as_tuple().digits)
     if digits > DECIMAL_DIGITS_MAX:
-        raise UsageError(
+        raise LimitExceeded(
             f"{path} is a Decimal of {digits} digits: the limit is {DECIMAL_DIGITS_MAX}"
         )

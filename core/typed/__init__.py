@@ -17,12 +17,16 @@ from quorate.core.typed import deserialize
 from quorate.core.typed.compiler import Compiler
 from quorate.core.typed.details import MarkedValue, restore_unset, unmarked, with_details
 from quorate.core.typed.discarded_fields import CompletedRead
-from quorate.core.typed.exact_types import Check, exact_check
+from quorate.core.typed.exact_types import VISITS_MAX, Check, exact_check
 from quorate.core.typed.round_trip import Tolerance, difference
 from quorate.core.typed.serialize import Inspect, flatten
 from quorate.core.typed.type_hints import Hint, Scope
 from quorate.core.typed.unread_fields import UnreadFields, unread_fields
-from quorate.core.value_checks import is_plain  # tidy-ok: it classifies values for the codec too
+from quorate.core.value_checks import (  # tidy-ok: it classifies values for the codec too
+    SizeBudget,
+    check_size,
+    is_plain,
+)
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -102,9 +106,10 @@ class Reader(NamedTuple):
                 raise ValueError("the int has more digits than a float")
             return
         with suppress(Exception):  # the general path finds the reason
-            if self.are_exact is not None and self.are_exact([value]):
+            if self.are_exact is not None and self.are_exact([value], SizeBudget(VISITS_MAX)):
                 return
         try:
+            check_size(value)
             plain = _flatten(value, None)
         except (TypeError, ValueError):
             return  # encoding the value reports this

@@ -10,7 +10,7 @@ plain form and that the value has no details (`details.py`). That saves two walk
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import fields
 from enum import Enum
@@ -19,46 +19,56 @@ from inspect import getattr_static, isdatadescriptor, ismemberdescriptor
 from itertools import chain
 from operator import attrgetter, itemgetter
 from types import NoneType, UnionType
-from typing import Any, Literal, Union, get_args, get_origin
+from typing import Any, Final, Literal, Union, get_args, get_origin
 
 import msgspec
 
 from quorate.core.typed import pydantic_support
 from quorate.core.typed.round_trip import ATOMS, KEPT
 from quorate.core.typed.type_hints import Hint, Scope, class_hints
-from quorate.core.value_checks import SCALARS, fits, is_model, is_plain  # tidy-ok: codec's types
+from quorate.core.value_checks import (  # tidy-ok: the codec's types
+    SCALARS,
+    VALUE_DEPTH_MAX,
+    VALUE_ITEMS_MAX,
+    SizeBudget,
+    fits,
+    is_model,
+)
 
-Check = Callable[[list[Any]], bool]
+Check = Callable[[list[Any], SizeBudget], bool]
 """Returns True if all values of a column certainly survive. An exception counts as False."""
+VISITS_MAX: Final = 3 * VALUE_ITEMS_MAX
+"""The items in the budget of this path, which counts some of them more than once."""
 
 to_builtins = partial(msgspec.to_builtins, builtin_types=KEPT, enc_hook=vars)
 _to_sorted = partial(to_builtins, order="deterministic")
 
 
-def exact_form(value: Any, budget: Iterator[int], levels_left: int | None = None) -> Any:
+def exact_form(value: Any, budget: SizeBudget, levels_left: int | None = None) -> Any:
     """Return what `as_plain` would, but leave a part as it is if it needs the general path.
 
     Args:
         value: Any value. Containers outside of objects keep their order.
-        budget: Yields once for each part that may be visited.
+        budget: Is charged for each part that is visited.
         levels_left: If given, the result has no details, and only its number of items is unchecked.
 
     Raises:
         Exception: The value needs the general path, which reports any error.
     """
-    next(budget)
     kind = value.__class__
-    if kind is dict and (levels_left is None or fits(dict.fromkeys(value), levels_left)):
+    if kind is dict and (levels_left is None or fits(dict.fromkeys(value), levels_left, budget)):
         return dict(zip(value, exact_form(list(value.values()), budget, levels_left), strict=True))
     is_sequence = kind is list or kind is tuple
     column = value if is_sequence else [value]
+    if is_sequence:
+        budget.spend(len(column))
     below = _below(levels_left)
     if column and (check := class_check(column[0].__class__, below)):
-        if check(column):
+        if check(column, budget):
             return _to_sorted(value)
         if levels_left is not None and {column[0].__class__}.issuperset(map(type, column)):
             raise TypeError("an item has failed the check, and would fail it again by itself")
-    if not (is_sequence or levels_left is None or fits(value, levels_left)):
+    if not (is_sequence or levels_left is None or fits(value, levels_left, budget)):
         raise TypeError("the part needs the codec's checks")
     return [exact_form(item, budget, below) for item in value] if is_sequence else value
 
@@ -87,19 +97,19 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...], levels_left: int | None) 
     annotation, scope = hint = hint.evaluated()
     kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
     if kind is Any and outer and levels_left is None:
-        return is_plain
+        return lambda column, budget: fits(column, VALUE_DEPTH_MAX, budget)
     if kind is float:  # as in `total: float = 0`
-        return lambda column: all(
+        return lambda column, _: all(
             type(n) is float or (type(n) is int and n == float(n)) for n in column
         )
     if kind in (Union, UnionType):
         if (members := set(arguments)) <= SCALARS | {int}:
-            return lambda values: (
-                members.issuperset(map(type, values)) and _fit(values, levels_left)
+            return lambda values, budget: (
+                members.issuperset(map(type, values)) and _fit(values, levels_left, budget)
             )
         (member,) = members - {NoneType}
         present = _compile(Hint(member, scope), outer, levels_left)
-        return lambda column: present([value for value in column if value is not None])
+        return lambda column, budget: present([item for item in column if item is not None], budget)
     if kind is Literal or Enum in kind.__mro__:
         choices = list[Any](arguments or annotation)
         forms = choices if arguments else [member.value for member in choices]
@@ -107,32 +117,37 @@ def _compile(hint: Hint, outer: tuple[type[Any], ...], levels_left: int | None) 
         if not are_simple or to_builtins(choices) != forms:
             raise TypeError("the options need the general path")
         options = {(choice.__class__, choice) for choice in choices}
-        return lambda column: options.issuperset(zip(map(type, column), column, strict=True))
+        return lambda column, _: options.issuperset(zip(map(type, column), column, strict=True))
     parts = _compile_parts(kind, hint, outer, levels_left)
-    return lambda column: {kind}.issuperset(map(type, column)) and parts(column)
+    return lambda column, budget: {kind}.issuperset(map(type, column)) and parts(column, budget)
 
 
-def _fit(column: list[Any], levels_left: int | None) -> bool:
-    return levels_left is None or fits(column, levels_left)
+def _fit(column: list[Any], levels_left: int | None, budget: SizeBudget | None = None) -> bool:
+    return levels_left is None or fits(column, levels_left, budget)
 
 
 def _compile_parts(
     kind: Any, hint: Hint, outer: tuple[type[Any], ...], levels_left: int | None
 ) -> Check:
+    if kind in (str, bytes):
+        return lambda column, budget: budget.spend(0, sum(map(len, column)))
     if kind in ATOMS - {bytearray}:
-        return lambda column: kind in SCALARS or _fit(column, levels_left)
+        return lambda column, budget: kind in SCALARS or _fit(column, levels_left, budget)
     levels_left = _below(levels_left)
     arguments = get_args(hint.annotation)
     is_set = kind in (set, frozenset) and arguments[0] in (str, int)
     if kind is list or is_set or (kind is tuple and arguments[1:] == (...,)):
         items = _compile(hint.argument(0), outer, levels_left)
-        return lambda column: items(list(chain.from_iterable(column)))
+        return lambda column, budget: (
+            budget.spend(sum(map(len, column))) and items(list(chain.from_iterable(column)), budget)
+        )
     if kind is dict and arguments[0] in (str, int):
         keys, items = (_compile(hint.argument(at), outer, levels_left) for at in (0, 1))
-        return lambda rows: (
-            keys([*chain(*rows)])
+        return lambda rows, budget: (
+            budget.spend(sum(map(len, rows)))
+            and keys([*chain(*rows)], budget)
             and (levels_left is None or all(list(row) == sorted(row) for row in rows))
-            and items([*chain(*(row.values() for row in rows))])
+            and items([*chain(*(row.values() for row in rows))], budget)
         )
     hints = _field_hints(kind, outer)
     getter = itemgetter if (is_pydantic := is_model(kind)) else attrgetter
@@ -144,7 +159,8 @@ def _compile_parts(
     # msgspec leaves a default on the class when it reads, and omits such a field when it writes.
     on_class = {name for name in hints if not is_pydantic and _is_class_value(kind, name)}
 
-    def check_objects(column: list[Any]) -> bool:
+    def check_objects(column: list[Any], budget: SizeBudget) -> bool:
+        budget.spend(len(column) * len(checks))
         if on_class and not all(map(on_class.issubset, map(vars, column))):
             return False
         if must_be_set and not all(hints.keys() <= m.__pydantic_fields_set__ for m in column):
@@ -153,15 +169,22 @@ def _compile_parts(
         # `vars` also has cached properties, and whatever `model_copy(update=...)` was given.
         if is_pydantic and not {len(hints)}.issuperset(map(len, rows)):
             return False
-        return all(check(list(map(field, rows))) for field, check in checks)
+        for field, check in checks:  # noqa: SIM110 (a generator costs more than a small object)
+            if not check(list(map(field, rows)), budget):
+                return False
+        return True
 
     def revalidate(column: list[Any]) -> bool:
         plain = _to_sorted(column)  # a validator may change its input
         back = [pydantic_support.validate(kind, item) for item in plain]
-        is_exact = {kind}.issuperset(map(type, back)) and check_objects(back)
+        is_exact = {kind}.issuperset(map(type, back)) and check_objects(
+            back, SizeBudget(VISITS_MAX)
+        )
         return is_exact and _to_sorted(back) == plain == _to_sorted(column)
 
-    return lambda column: check_objects(column) and (not is_validated or revalidate(column))
+    if is_validated:
+        return lambda column, budget: check_objects(column, budget) and revalidate(column)
+    return check_objects
 
 
 def _is_class_value(kind: Any, name: str) -> bool:

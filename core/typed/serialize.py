@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from quorate.core.errors import LimitExceeded  # tidy-ok: errors lie below everything
 from quorate.core.typed import pydantic_support
 from quorate.core.typed.round_trip import ATOMS, Tolerance, class_of, difference
 from quorate.core.typed.zones import keeping_zones, with_zoned_times, zoned_text
@@ -126,6 +127,8 @@ def _flatten_pydantic(value: object) -> object:
                 naive_forms.append(plain)
             else:
                 return plain
+        except LimitExceeded:
+            raise
         except Exception as error:  # validators and serialisers are the program's own code
             reasons.append(str(error))
     if naive_forms:

@@ -183,7 +183,7 @@ def encode_call(args: tuple[Any, ...], kwargs: dict[str, Any], what: str) -> byt
             parts = [list(args), kwargs] if kwargs else [list(args)]
             body = codec.encode_value(parts, keeps_unset=True)
     except UsageError as error:
-        raise UsageError(f"{what}: the arguments cannot be encoded: {error}") from error
+        raise type(error)(f"{what}: the arguments cannot be encoded: {error}") from error
     if len(body) > BODY_BYTES_MAX:
         raise errors.LimitExceeded(
             f"{what}: the arguments have {len(body)} bytes; the limit is {BODY_BYTES_MAX}"
@@ -244,7 +244,7 @@ def encode_within(
     try:
         body = codec.encode_value(value, keeps_unset=True)
     except UsageError as error:
-        raise UsageError(f"{what} cannot be encoded: {error}") from error
+        raise type(error)(f"{what} cannot be encoded: {error}") from error
     if len(body) > bytes_max:
         raise errors.LimitExceeded(
             f"{what} has {len(body)} bytes; the limit is {bytes_max}{advice}"

@@ -7,6 +7,7 @@ from typing import Any, Final, cast
 
 from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.value_checks import check_size
 from quorate.hosts.model.envelope import encode_within
 
 SPEC_BYTES_MAX: Final = 64 * 1024
@@ -29,11 +30,12 @@ class Spec:
 
     def encoded(self) -> bytes:
         """Encode the spec for storage. Raises `UsageError`."""
+        check_size(self.args)  # `asdict` copies them
         given = {key: value for key, value in asdict(self).items() if value}
         try:
             data = codec.encode_value(given)
         except UsageError as error:
-            raise UsageError(f"args= cannot be encoded: {error}") from error
+            raise type(error)(f"args= cannot be encoded: {error}") from error
         if len(data) > SPEC_BYTES_MAX:
             raise LimitExceeded(
                 f"args= and the options of an agent have {len(data)} bytes; the limit is "

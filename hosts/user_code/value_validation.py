@@ -48,7 +48,7 @@ def encoded(value: object, what: str, bytes_max: int = LARGE_VALUE_BYTES_MAX) ->
     try:
         data = codec.encode_value(value, keeps_unset=True)
     except UsageError as error:
-        raise UsageError(f"{what} cannot be stored: {error}") from error
+        raise type(error)(f"{what} cannot be stored: {error}") from error
     return check_size(data, what, bytes_max)
 
 

@@ -227,7 +227,7 @@ def encoded(value: object, what: str, *, is_limited: bool = True) -> bytes:
     try:
         answer = codec.encode_value(value, keeps_unset=True)
     except UsageError as error:
-        raise UsageError(f"{what}: the result cannot be encoded: {error}") from error
+        raise type(error)(f"{what}: the result cannot be encoded: {error}") from error
     if is_limited and len(answer) > ANSWER_BYTES_MAX:
         raise LimitExceeded(
             f"{what}: the result has {len(answer)} bytes, but a call with a request ID can store "
