@@ -17,11 +17,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar, cast
+from weakref import WeakValueDictionary
 
 from quorate.core.errors import Held, LeaseExpired, LockLost, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.fence import ENDED, LOST, Grant, add_grant, remove_grant
 from quorate.core.group.cancel_scope import CancelScope
-from quorate.core.group.holders import Holder, holding, in_words
+from quorate.core.group.holders import Holder, count_waiters, holding, in_words
 from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.transport import GroupTransport
 from quorate.core.group.txn import IsHeld
@@ -30,6 +31,7 @@ from quorate.core.machine import argument_checks, commands, locks, results
 from quorate.core.machine.claim_checks import encode_claim
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import ElectionRecord, LockRecord
 from quorate.core.retry import OutcomeTracker, Retry, backoff_s
 from quorate.core.tasks import resolve, shield
 from quorate.core.timeouts import time_limit
@@ -44,9 +46,9 @@ RELEASE_WAIT_S = 2.0
 HOLDER_BYTES_MAX = 128
 WHO_WAIT_S = 0.25
 """How long a rejected client waits to learn who holds the claim."""
-BACKOFF_FIRST_S = 1.0
-BACKOFF_MAX_S = 2.0
-"""The longest wait before a claim tries again to join a full queue."""
+BACKOFF_FIRST_S = 0.01
+BACKOFF_MAX_S = 1.0
+"""The longest wait between two checks of a full queue."""
 WITHDRAW_WAIT_S = 0.25
 """How long it waits to leave the queue. After that, the outcome of its call is unknown."""
 UNCONFIRMED = "the cluster has not confirmed its release"
@@ -79,6 +81,8 @@ class Claims:
         self.gatherings: dict[tuple[str, int], LocalParties] = {}
         self.last_sharers: dict[str, tuple[int, asyncio.Future[None]]] = {}
         """By lock, the revision and the wait of the last local sharer to join the queue."""
+        self.overflow = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
+        """By kind and name, the order of the local claims that wait for room in a full queue."""
         self.ttl_s = ttl_s
         self.group = group
         self.leases = leases
@@ -191,10 +195,15 @@ class Claim:
         """
         return "it is not held" if self._ended is None else await shield(self._ended)
 
+    async def _record(
+        self, level: str, timeout: float | None
+    ) -> LockRecord | ElectionRecord | None:
+        query = Machine.lock if self.kind == "lock" else Machine.election
+        return await self._group.read(level, timeout, query, self.name)
+
     async def _holding(self, level: str, timeout: float | None) -> dict[bytes, Holder]:
         argument_checks.name(self.name)
-        query = Machine.lock if self.kind == "lock" else Machine.election
-        return holding(await self._group.read(level, timeout, query, self.name))
+        return holding(await self._record(level, timeout))
 
     async def _others(self) -> list[Holder]:
         """Return the other holders according to a local read."""
@@ -266,17 +275,11 @@ class Claim:
         else:
             self._lease = await self._repeat(lambda left_s: leases.grant(ttl, timeout=left_s))
         self._claims.by_lease.setdefault(self._lease.id, set()).add(self)
-        acquire, refusals = partial(self._group.propose, self._acquire_command(), 128), 0
         while True:
-            try:
-                _, _, answer = await self._repeat(acquire)
-            except asyncio.CancelledError:  # the timeout; other errors know their outcome
-                outcome.may_be_applied = True
-                raise
+            is_crowded = self._wait and (self.kind, self.name) in self._claims.overflow
+            answer = results.QUEUE_FULL if is_crowded else await self._request(outcome)
             if self._wait and answer == results.QUEUE_FULL:
-                refusals, jitter = refusals + 1, self._group.rng.random()
-                await asyncio.sleep(backoff_s(refusals, BACKOFF_FIRST_S, BACKOFF_MAX_S, jitter))
-                continue
+                answer = await self._request_when_room(outcome)
             revision, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
             outcome.may_be_applied = place >= 0
             if token or (place >= 0 and self._wait):
@@ -289,6 +292,30 @@ class Claim:
         if not token and self._slots > 1:
             token = await self._wait_behind_sharers(revision)
         self._token = token or await self._wait_in_line()
+
+    async def _request(self, outcome: OutcomeTracker) -> results.Result:
+        try:
+            return (await self._repeat(partial(self._group.propose, self._acquire_command(), 128)))[
+                2
+            ]
+        except asyncio.CancelledError:  # the timeout; other errors know their outcome
+            outcome.may_be_applied = True
+            raise
+
+    async def _request_when_room(self, outcome: OutcomeTracker) -> results.Result:
+        """Join a full queue. Only the first local waiter checks for room, and without a commit."""
+        assert self._lease is not None
+        async with self._claims.overflow.setdefault((self.kind, self.name), asyncio.Lock()):
+            checks = 0
+            while (answer := await self._request(outcome)) == results.QUEUE_FULL:
+                while not self._lease.lost:
+                    checks, jitter = checks + 1, self._group.rng.random()
+                    await asyncio.sleep(backoff_s(checks, BACKOFF_FIRST_S, BACKOFF_MAX_S, jitter))
+                    if count_waiters(await self._record("local", None)) < locks.QUEUE_WAITERS_MAX:
+                        break
+                else:
+                    return results.LEASE_EXPIRED
+            return answer
 
     def _repeat(self, step: Callable[[float], Awaitable[T]]) -> Awaitable[T]:
         timeout_s, chance = self._group.seconds(None), self._group.rng.random

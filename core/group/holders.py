@@ -37,6 +37,13 @@ def holding(record: LockRecord | ElectionRecord | None) -> dict[bytes, Holder]:
     return found
 
 
+def count_waiters(record: LockRecord | ElectionRecord | None) -> int:
+    """Return the length of the queue behind the first holder."""
+    if record is None:
+        return 0
+    return len(record.waiters if isinstance(record, LockRecord) else record.candidates)
+
+
 def in_words(holders: list[Holder]) -> str:
     """Return "held by another" for an error message, with the holders' names if they have any."""
     names = [repr(one.name) for one in holders[:NAMED_HOLDERS_MAX] if one.name]

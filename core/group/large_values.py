@@ -20,6 +20,7 @@ from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
     OutcomeUnknown,
+    Overloaded,
     SessionExpired,
     Stopped,
     Unavailable,
@@ -126,6 +127,21 @@ def _chunks(encoded: bytes) -> Iterator[bytes]:
     return (encoded[at : at + CHUNK_BYTES] for at in range(0, len(encoded), CHUNK_BYTES))
 
 
+@asynccontextmanager
+async def _slot(
+    slots: asyncio.Semaphore, seconds: float | None, late: Unavailable
+) -> AsyncGenerator[None]:
+    try:
+        async with time_limit(seconds):
+            await slots.acquire()
+    except TimeoutError:
+        raise late from None
+    try:
+        yield
+    finally:
+        slots.release()
+
+
 class LargeValueTransfer:
     """The large values of one process.
 
@@ -136,6 +152,8 @@ class LargeValueTransfer:
     def __init__(self, transport: UploadTransport) -> None:
         self._transport = transport
         self._in_flight = asyncio.Semaphore(CHUNKS_IN_FLIGHT)
+        self._loading = asyncio.Semaphore(CHUNKS_IN_FLIGHT)
+        """Without it, a burst of readers would all hold most of their values at once."""
 
     def countdown(self, timeout: float | None) -> Left:
         """Start the `timeout` of a call."""
@@ -168,7 +186,7 @@ class LargeValueTransfer:
 
         async def send_all() -> None:
             while True:
-                async with self._slot(left()):
+                async with _slot(self._in_flight, left(), NotCommitted(TOO_LATE)):
                     if (following := next(unsent, None)) is None:
                         return
                     digest.update(following[1])
@@ -182,18 +200,6 @@ class LargeValueTransfer:
             for sender in senders:
                 sender.cancel()
         return reference_to(upload, count, len(encoded), digest.digest())
-
-    @asynccontextmanager
-    async def _slot(self, seconds: float) -> AsyncGenerator[None]:
-        try:
-            async with time_limit(seconds):
-                await self._in_flight.acquire()
-        except TimeoutError:
-            raise NotCommitted(TOO_LATE) from None
-        try:
-            yield
-        finally:
-            self._in_flight.release()
 
     async def _send(self, command: Command, seconds: float) -> None:
         """Send one chunk. It can be repeated, and no reader sees it, so no outcome is unknown."""
@@ -239,9 +245,15 @@ class LargeValueTransfer:
             Collected: The value is no longer stored. Read its owner again.
             Unavailable: The cluster did not answer in time.
         """
-        if not is_reference(data):
-            return data
-        read, left, chunks = self._transport.read, self.countdown(timeout), list[bytes]()
+        return (await self._load_all([data], timeout))[0] if is_reference(data) else data
+
+    async def _load_all(self, values: list[bytes], timeout: float | None) -> list[bytes]:
+        left, late = self.countdown(timeout), Overloaded("other large values are being loaded")
+        async with _slot(self._loading, timeout, late):
+            return [await self._load(data, left) if is_reference(data) else data for data in values]
+
+    async def _load(self, data: bytes, left: Left) -> bytes:
+        read, chunks = self._transport.read, list[bytes]()
         for key in chunk_keys(data):
             chunk = await read("local", left(), Machine.large_chunk, key)
             if chunk is None:  # this host may be behind the one that gave the reference
@@ -291,9 +303,9 @@ class LargeValueTransfer:
         left, rows = self.countdown(timeout), rows_of(found)
         while any(is_reference(row.value) for row in rows):
             try:
+                values = await self._load_all([row.value for row in rows], timeout and left())
                 return found, [
-                    row._replace(value=await self.load(row.value, timeout and left()))
-                    for row in rows
+                    row._replace(value=new) for row, new in zip(rows, values, strict=True)
                 ]
             except Collected:
                 found = await self._transport.read("linearizable", left(), query, *args)

@@ -79,6 +79,8 @@ class HttpConnection(asyncio.Protocol):
     ) -> None:
         self.came_at_s = came_at_s
         self.over = False
+        self.response_bytes = 0
+        """The size of the long response that is being written in chunks."""
         self.opening: asyncio.Task[None] | None = None
         """The task that creates the transport."""
         self.gone: asyncio.Future[None] | None = None
@@ -89,7 +91,8 @@ class HttpConnection(asyncio.Protocol):
 
     @property
     def sending(self) -> bool:
-        return self._transport is not None and self._transport.get_write_buffer_size() > 0
+        buffered_bytes = 0 if self._transport is None else self._transport.get_write_buffer_size()
+        return bool(buffered_bytes or self.response_bytes)
 
     def close(self) -> None:
         self.over = True

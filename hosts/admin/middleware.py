@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any
 from urllib.parse import unquote
 
@@ -20,10 +21,11 @@ from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.timeouts import time_limit
 from quorate.core.wire.address import is_loopback
 from quorate.hosts.admin import idempotency
-from quorate.hosts.admin.audit import TRACE
+from quorate.hosts.admin.audit import FIELDS, TRACE
 from quorate.hosts.admin.connections import ClientConnections
 from quorate.hosts.admin.listener import visit_of
 from quorate.hosts.admin.parsing import (
+    BODY,
     CODINGS,
     HOST,
     OPERATION_TIMEOUT_S,
@@ -32,6 +34,7 @@ from quorate.hosts.admin.parsing import (
     wants_events,
 )
 from quorate.hosts.admin.problems import plain, problem
+from quorate.hosts.admin.response_budget import RESPONSES
 from quorate.hosts.admin.responses import refuse
 from quorate.hosts.admin.tokens import Tokens
 from quorate.hosts.admin.trace_context import traced
@@ -69,11 +72,13 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
         client_connections.begin(visit)
         try:
             response = await let_in(request, handler)
-            if client_connections.is_closing:
-                response.force_close()
-            return response
         finally:
             client_connections.end(visit, known=TOKEN in request)
+            for body in (BODY, FIELDS):  # An idle connection keeps its last request.
+                request.pop(body, None)
+        if client_connections.is_closing:
+            response.force_close()
+        return await request.app[RESPONSES].send(request, visit, response)
 
     async def let_in(request: web.Request, handler: Next) -> web.StreamResponse:
         operation = operations.get(request.match_info.route.name or "")
@@ -115,9 +120,13 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
                 with tokens.streaming(request[TOKEN], lambda: _disconnect(request)):
                     return await idempotency.checked(request, operation, handler)
             request[OPERATION_TIMEOUT_S] = operation.timeout_s
-            with _counted(request, operation):
-                async with time_limit(timeout_s(request) + GRACE_S):
-                    return await idempotency.checked(request, operation, handler)
+            serve = partial(idempotency.checked, request, operation, handler)
+            seconds = timeout_s(request)
+            async with time_limit(seconds + GRACE_S):
+                if request.method in SAFE:
+                    return await request.app[RESPONSES].admit(serve, seconds)
+                with _counted(request, operation):
+                    return await serve()
         except web.HTTPException as error:
             return _http_problem(error)
         except QuorateError as error:
@@ -140,9 +149,7 @@ def _disconnect(request: web.Request) -> None:
 
 
 def _counted(request: web.Request, operation: Operation) -> AbstractContextManager[None]:
-    """Return the context of a request, which may refuse a write with `Overloaded`."""
-    if request.method in SAFE:
-        return nullcontext()
+    """Return the context of a write, which may refuse it with `Overloaded`."""
     path = request.match_info
     target = path.get("name") or path.get("store") or request.query.get("namespace")
     return request.app[CLIENT_CONNECTIONS].writing(operation.name, target)

@@ -28,6 +28,7 @@ WINDOW_BITS = {
 CODINGS = ("identity", *WINDOW_BITS)
 
 HOST: web.AppKey[Host] = web.AppKey("host")
+BODY: web.RequestKey[bytes] = web.RequestKey("body")
 SPENT_S: web.RequestKey[float] = web.RequestKey("spent_s")
 """How much of the request's timeout was used before its handler started."""
 OPERATION_TIMEOUT_S: web.RequestKey[float | None] = web.RequestKey("operation_timeout_s")
@@ -127,7 +128,9 @@ def _unpacked(data: bytes, coding: str) -> bytes:
 async def body(request: web.Request) -> bytes:
     """Return the decompressed request body, which may have at most `BODY_BYTES_MAX` bytes."""
     try:
-        data = await request.read()
+        if BODY not in request:  # The request's own cache could not be cleared afterwards.
+            request[BODY] = await request.clone().read()
+        data = request[BODY]
         return _unpacked(data, coding(request)) if data and coding(request) != "identity" else data
     except web.HTTPRequestEntityTooLarge as error:
         raise LimitExceeded(f"the request body is over {BODY_BYTES_MAX} bytes") from error

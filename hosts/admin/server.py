@@ -29,6 +29,7 @@ from quorate.hosts.admin.connections import ClientConnections
 from quorate.hosts.admin.idempotency import FINGERPRINTS, Fingerprints
 from quorate.hosts.admin.listener import Listener, bind, descriptors_for
 from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS, guard
+from quorate.hosts.admin.response_budget import RESPONSES, ResponseBudget
 from quorate.hosts.admin.responses import name_server, ok
 from quorate.hosts.admin.routes import handler_of, pattern_of
 from quorate.hosts.admin.rpc import endpoint
@@ -72,6 +73,7 @@ def application(
     )
     app.on_response_prepare.extend((name_trace, name_server))
     app[parsing.HOST] = host
+    app[RESPONSES] = ResponseBudget()
     app[FINGERPRINTS] = Fingerprints(lambda: host.runtime.group)
     trace = app[TRACE] = AuditLog(logs_data=host.settings.audit_data_writes)
     client_connections = app[CLIENT_CONNECTIONS] = ClientConnections(connections_max, monotonic)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import web
@@ -19,7 +19,8 @@ from quorate.hosts.admin.listener import visit_of
 from quorate.hosts.admin.middleware import CLIENT_CONNECTIONS
 from quorate.hosts.admin.parsing import is_number, wants_events
 from quorate.hosts.admin.problems import problem
-from quorate.hosts.admin.responses import ok
+from quorate.hosts.admin.response_budget import RESPONSES
+from quorate.hosts.admin.responses import encoded, ok
 from quorate.hosts.api import agents
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import plain
@@ -55,9 +56,9 @@ WATCHES: web.AppKey[set[asyncio.Future[None]]] = web.AppKey("watches")
 
 
 async def send_events(
-    request: web.Request, events: AsyncGenerator[str, None], greeting: str, first_id: str = ""
+    request: web.Request, events: AsyncGenerator[bytes, None], greeting: str, first_id: str = ""
 ) -> web.StreamResponse:
-    """Send `first_id`, then `events` as formatted by `event_text`. Raises `Overloaded`."""
+    """Send `first_id`, then `events` as formatted by `encode_event`. Raises `Overloaded`."""
     async with aclosing(events):
         streams = request.app[OPEN]
         watches = sum(task.get_name() != OF_A_CLIENT for task in streams)
@@ -83,7 +84,7 @@ async def send_events(
             with suppress(ConnectionError):
                 await response.prepare(request)
                 await response.write(head.encode())
-                await _send(response, events, gone)
+                await _send(partial(request.app[RESPONSES].write, visit, response), events, gone)
         finally:
             streams.discard(task)
             request.app[WATCHES].discard(gone)
@@ -91,7 +92,9 @@ async def send_events(
 
 
 async def _send(
-    response: web.StreamResponse, events: AsyncGenerator[str, None], gone: asyncio.Future[Any]
+    write: Callable[[bytes], Awaitable[None]],
+    events: AsyncGenerator[bytes, None],
+    gone: asyncio.Future[Any],
 ) -> None:
     waiting = asyncio.ensure_future(anext(events))
     try:
@@ -102,33 +105,32 @@ async def _send(
             if gone.done():
                 return
             if not done:
-                await response.write(b": still here\n\n")
+                await write(b": still here\n\n")
                 continue
-            text = waiting.result()
+            await write(waiting.result())
+            del done  # An idle stream must not keep its last event.
             waiting = asyncio.ensure_future(anext(events))
-            await response.write(text.encode("utf-8", "backslashreplace"))
     except StopAsyncIteration:
         return
     except QuorateError as error:
-        text = event_text("problem", problem(error))
-        await response.write(text.encode("utf-8", "backslashreplace"))
+        await write(encode_event("problem", problem(error)))
     finally:
         waiting.cancel()
         with suppress(asyncio.CancelledError, StopAsyncIteration, QuorateError):
             await waiting
 
 
-def event_text(kind: str, data: Any, id_: str = "") -> str:
+def encode_event(kind: str, data: Any, id_: str = "") -> bytes:
     """Format one event, with `data` as JSON."""
     head = f"id: {id_}\n" if id_ else ""
-    return f"{head}event: {kind}\ndata: {json.dumps(data, ensure_ascii=False)}\n\n"
+    return f"{head}event: {kind}\ndata: ".encode() + encoded(data) + b"\n"
 
 
-def piece_text(piece: Any, number: int) -> str:
+def encode_piece(piece: Any, number: int) -> bytes:
     """Format one item of an agent's or a run's stream."""
     if isinstance(piece, TakenBack):
-        return event_text("taken-back", {"pieces": piece.pieces}, str(number))
-    return event_text("piece", to_json(piece), str(number))
+        return encode_event("taken-back", {"pieces": piece.pieces}, str(number))
+    return encode_event("piece", to_json(piece), str(number))
 
 
 def last_number(request: web.Request) -> int:
@@ -185,13 +187,13 @@ async def _pieces(
 
 async def _events(
     piece: Any, pieces: AsyncGenerator[Any, None], after: int
-) -> AsyncGenerator[str, None]:
+) -> AsyncGenerator[bytes, None]:
     async with aclosing(pieces):
         while piece is not END:
             after += 1
-            yield piece_text(piece, after)
+            yield encode_piece(piece, after)
             piece = await anext(pieces, END)
-        yield event_text("end", {"pieces": after})
+        yield encode_event("end", {"pieces": after})
 
 
 # --------------------------------------------------------------------------------------------------
@@ -201,12 +203,12 @@ async def _events(
 async def watch_run(http: web.Request, call: Call, request: FollowRun) -> web.StreamResponse:
     after, run = last_number(http), await find(call, request)
 
-    async def events() -> AsyncGenerator[str, None]:
+    async def events() -> AsyncGenerator[bytes, None]:
         async for one in run.watch(after=after):
             error = None if one.error is None else str(one.error)
             step = {"step": one.step, "at": one.at, "value": to_json(one.value), "error": error}
-            yield event_text("step", step, str(one.cursor))
-        yield event_text("end", to_json(await described(run)))
+            yield encode_event("step", step, str(one.cursor))
+        yield encode_event("end", to_json(await described(run)))
 
     return await send_events(http, events(), "watching")
 
@@ -215,10 +217,10 @@ async def run_output(http: web.Request, call: Call, request: FollowPieces) -> we
     after, run = last_number(http), await find(call, request)
     stream = run.pieces(after=after, channel=request.channel)
 
-    async def events() -> AsyncGenerator[str, None]:
+    async def events() -> AsyncGenerator[bytes, None]:
         async for piece in stream:
-            yield piece_text(piece, stream.cursor)
-        yield event_text("end", to_json(await described(run)))
+            yield encode_piece(piece, stream.cursor)
+        yield encode_event("end", to_json(await described(run)))
 
     return await send_events(http, events(), "reading")
 
@@ -231,11 +233,11 @@ async def watch_topic(http: web.Request, call: Call, request: WatchTopic) -> web
     after = request.last_event or request.after
     messages = call.host.topic(request.name).watch(request.pattern, after=after)
 
-    async def events() -> AsyncGenerator[str, None]:
-        yield event_text("begin", {}, messages.cursor)
+    async def events() -> AsyncGenerator[bytes, None]:
+        yield encode_event("begin", {}, messages.cursor)
         async for message in messages:
             fields = {**shown(message, messages.cursor), "value": to_json(message.value)}
-            yield event_text("message", fields, messages.cursor)
+            yield encode_event("message", fields, messages.cursor)
 
     return await send_events(http, events(), "watching")
 
@@ -290,7 +292,7 @@ async def _catch_up(host: Host, seen: int) -> None:
 
 async def _key_events(
     host: Host, prefix: str, seen: int, start: int, skip: int
-) -> AsyncGenerator[str, None]:
+) -> AsyncGenerator[bytes, None]:
     """Yield the text of each event from revision `start`, except its first `skip` events."""
     await _catch_up(host, seen)
     changes = host.kv.watch(prefix, from_revision=start)
@@ -302,7 +304,7 @@ async def _key_events(
         except TimeoutError:
             if changes.cursor > resume_at:
                 resume_at = changes.cursor
-                yield f"id: {resume_at}.0\n\n"
+                yield f"id: {resume_at}.0\n\n".encode()
             continue
         position = position + 1 if event.revision == revision else 1
         revision, resume_at = event.revision, event.revision + 1
@@ -310,7 +312,9 @@ async def _key_events(
             change = Change(event.key, revision, version=event.version)
             if event.kind != "delete":
                 change.value = event.value
-            yield event_text(event.kind, to_json(plain(change)), f"{revision}.{position}")
+            yield encode_event(event.kind, to_json(plain(change)), f"{revision}.{position}")
+            del change
+        del event  # An idle watch must not keep a large value.
 
 
 # --------------------------------------------------------------------------------------------------
