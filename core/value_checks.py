@@ -202,6 +202,8 @@ def check_size(value: object, depth_max: int = VALUE_DEPTH_MAX) -> None:
 
     The depth is exact only in `check_value`, because a root model adds no level once converted.
     """
+    if fits(value, depth_max):
+        return
     budget = SizeBudget()
     level: list[Any] = [value]
     for _ in range(2 * depth_max + 1):

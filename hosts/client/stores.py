@@ -31,6 +31,7 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.timeouts import time_limit
+from quorate.core.value_checks import check_size
 from quorate.hosts.client.connection import NEW_GROUP
 from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.transport import RemoteTransport
@@ -148,6 +149,8 @@ class RemoteStore(Store):
 
     async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
         refuse_if_replaced()
+        for value in (args[-1], options.get("expected")):
+            check_size(value)  # a message is expanded before it is measured
         again = {name: options.pop(name, None) for name in ("request_id", "retry")}
 
         def carry(left_s: float, *call: Any) -> Awaitable[Any]:

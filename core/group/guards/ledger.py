@@ -2,9 +2,9 @@
 
 A slice is a share of the limit, stored as a row `[size, ttl_s, deadline]` whose size never grows.
 It may be spent once it fits together with all rows created before it. It is open for a short time,
-measured from before it was written, and counts for a whole period longer. Among the slices spent in
-any one period, the newest has therefore counted all the others. A row with `ttl_s` 0 is a position
-in the queue, and counts like a slice.
+measured from before it was written, and counts for a whole period longer, unless its owner removes
+it a period after its last use. Among the slices spent in any one period, the newest has therefore
+counted all the others. A row with `ttl_s` 0 is a position in the queue, and counts like a slice.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ SLICES: Final = 20
 """A slice is open for this fraction of the period, and reserves up to this fraction of the
 amount.
 """
+TRIPS_PER_SLICE: Final = 8
 OPEN_MIN_S: Final = 0.1
 LAG_MAX_S: Final = 1.0
 """Added to a slice's deadline, because a follower's cluster time lags behind the leader's."""
@@ -37,9 +38,14 @@ def ttl_s(per_s: float, open_for_s: float) -> float:
     return (per_s + open_for_s) * (1 + DRIFT_RATIO)
 
 
-def wish(amount: int, first: int, waiting: int, spent: int) -> int:
-    """Return the size to request: the amount `waiting`, or twice the amount recently `spent`."""
-    return max(first, min(max(waiting, 2 * spent), amount // SLICES))
+def wish(amount: int, first: int, waiting: int, spent: int, trip_ratio: float = 0.0) -> int:
+    """Return the size to request: the amount `waiting`, or twice the amount recently `spent`.
+
+    `trip_ratio` is the part of the period that it takes to get a slice. A process gets one slice at
+    a time, so each must last for several such trips.
+    """
+    size_max = max(amount // SLICES, int(amount * min(1.0, TRIPS_PER_SLICE * trip_ratio)))
+    return max(first, min(max(waiting, 2 * spent), size_max))
 
 
 class Ledger:
@@ -67,6 +73,10 @@ class Ledger:
                 self.overdue.append(row.lease)
         self._rows = {part: row for part, row in rows.items() if ends[row.lease] > now}
         self.next_end = min((end for end in ends.values() if end > now), default=inf)
+
+    def end_early(self, lease: int, at: float) -> None:
+        """Stop counting one of this process's own slices at an earlier time."""
+        self._ends[lease] = min(at, self._ends.get(lease, inf))
 
     def has(self, part: str) -> bool:
         return part in self._rows

@@ -12,6 +12,7 @@ from collections import OrderedDict
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 from quorate.core.clock import NO_TIMER
@@ -40,7 +41,7 @@ CHECK_S: Final = 1.0
 """How often a queued process checks whether it still needs to wait."""
 REVOKES_AT_ONCE: Final = 100
 GATHER_S: Final = 0.02
-"""Changes within this time are handled by one read."""
+"""Changes within this time, or 1% of a short period, are handled by one read."""
 
 
 @dataclass(slots=True, eq=False)
@@ -55,6 +56,8 @@ class Slice:
     until: float
     spent: int = 0
     deadline_ms: int = 0
+    per_s: float = PER_S
+    spent_at: float = 0.0
 
 
 class QuotaWaiter(NamedTuple):
@@ -152,9 +155,10 @@ class LocalQuota(GuardState):
 
     def _spend(self, size: int) -> Slice | None:
         own = self._slice
-        if own is None or own.spent + size > own.size or self._now() >= own.until:
+        if own is None or own.spent + size > own.size or (now := self._now()) >= own.until:
             return None
         own.spent += size
+        own.spent_at = now
         return own
 
     def _serve(self) -> int | None:
@@ -194,7 +198,7 @@ class LocalQuota(GuardState):
     def retry_after_s(self, size: int) -> float:
         """Return the seconds until `size` is expected to be free."""
         free_at = self._ledger.free_at(self._amount, size, self._place)
-        return max(ledger.OPEN_MIN_S, free_at - self._now())
+        return max(min(ledger.OPEN_MIN_S, self._per_s / ledger.SLICES), free_at - self._now())
 
     def is_used_up(self, size: int) -> bool:
         """Return whether `size` waits for the limit itself, and not for the group to answer."""
@@ -210,6 +214,16 @@ class LocalQuota(GuardState):
         if own is not None:
             self._last = own.spent, own.until + ledger.open_s(self._per_s, 0)
             self._shrink(own, own.spent)
+            # With a short period, the open time would add much to the time for which it counts.
+            if own.spent and own.until - own.spent_at > 2 * own.per_s / ledger.SLICES:
+                end = own.spent_at + ledger.ttl_s(own.per_s, 0)
+                self._ledger.end_early(own.lease, end)
+                revoke = partial(self._revoke, own.lease)
+                self._transport.scheduler.call_later(max(0, end - self._now()), revoke)
+
+    def _revoke(self, lease: int) -> None:
+        if not self._transport.stopped:
+            self._leases.undoing.soon(commands.lease_revoke(lease))
 
     def _shrink(self, own: Slice, size: int) -> None:
         own.size = size
@@ -270,7 +284,7 @@ class LocalQuota(GuardState):
         overdue = self._ledger.overdue[:REVOKES_AT_ONCE]
         for lease in overdue:
             if lease not in self._revoked:
-                self._leases.undoing.soon(commands.lease_revoke(lease))
+                self._revoke(lease)
         self._revoked = set(overdue)
         self.last_error = ""
         for served, taker in self._takers.items():
@@ -290,18 +304,29 @@ class LocalQuota(GuardState):
             return
         waiting = sum(one.size for served, one in self._takers.items() if not served.done())
         spent = self._last[0] if self._now() < self._last[1] else 0
-        size = ledger.wish(self._amount, first, waiting, spent)
+        size = ledger.wish(self._amount, first, waiting, spent, self._trip_s / self._per_s)
         if room >= first:
             await self._open(part, min(size, room))
-        else:
+            return
+        try:
+            self._in_line, self._place = True, part
+            self._refuse_beyond(-1)
+            # A slice that stays open for a whole period is written first, and waits for its room.
+            if self._per_s <= ledger.open_s(self._per_s, self._trip_s):
+                await self._open(part, size, waits_for=first)
+                if self._slice is None or self._slice.size >= first:
+                    return
+                self._close()
+                await self._settle()
+                part = self._place = f"{self._transport.new_id():x}"
             await self._wait_in_queue(part, size)
+        finally:
+            self._in_line = False
 
     async def _wait_in_queue(self, part: str, size: int) -> None:
         """Wait in the queue. Later rows leave room, so small requests cannot starve this one."""
         place = await self._leases.grant(PLACE_TTL_S)
         try:
-            self._in_line, self._place = True, part
-            self._refuse_beyond(-1)
             await self.rows.write(self.rows.put(part, size, 0, lease=place.id))
             self._record(None)
             while True:
@@ -311,16 +336,21 @@ class LocalQuota(GuardState):
                 if room >= first:
                     await self._open(part, min(size, room))
                     return
-                await self.rows.wait_changed(min(CHECK_S, self._ledger.next_end - self._now()))
-                await asyncio.sleep(GATHER_S)
+                await self._wait_for_change(CHECK_S)
                 await self._settle()
         finally:
-            self._in_line = False
             if not self._transport.stopped:
                 self._leases.drop(place)
 
-    async def _open(self, part: str, size: int) -> None:
-        """Write the slice, then read how much fits, so concurrent slices see each other."""
+    async def _wait_for_change(self, seconds: float) -> None:
+        await self.rows.wait_changed(min(seconds, self._ledger.next_end - self._now()))
+        await asyncio.sleep(min(GATHER_S, self._per_s / 100))
+
+    async def _open(self, part: str, size: int, *, waits_for: int = 0) -> None:
+        """Write the slice, then read how much fits, so concurrent slices see each other.
+
+        While the slice is open, it waits until `waits_for` fits.
+        """
         began = self._now()
         try:
             own = await self._write(part, size, ledger.open_s(self._per_s, self._trip_s))
@@ -330,9 +360,12 @@ class LocalQuota(GuardState):
         room = 0
         try:
             room = await self._read_room(part, lease=own.lease)
+            self._trip_s = min(self._now() - began, self._transport.seconds(None))
+            while max(0, room) < waits_for and self._has_waiters and self._now() < own.until:
+                await self._wait_for_change(own.until - self._now())
+                room = await self._read_room(part)
         finally:
             self._shrink(own, max(0, min(size, room)))
-        self._trip_s = min(self._now() - began, self._transport.seconds(None))
         self._slice = own
         if self._is_stopping:  # its takers were refused, and no timer will return it
             self._close()
@@ -345,7 +378,8 @@ class LocalQuota(GuardState):
         await self._deadlines.refresh()
         until, ttl_s = self._now() + open_s, ledger.ttl_s(self._per_s, open_s)
         deadline_ms = self._deadlines.after(ttl_s + ledger.LAG_MAX_S)
-        own = Slice(part, self._transport.new_id(), ttl_s, size, size, until, 0, deadline_ms)
+        lease = self._transport.new_id()
+        own = Slice(part, lease, ttl_s, size, size, until, 0, deadline_ms, self._per_s)
         # Commands that are sent together share a commit.
         writes = [self.rows.timer(ttl_s, own.lease), self._put(own, size)]
         if self._is_new and self.has_options:
