@@ -111,8 +111,8 @@ class SizeBudget:
 
     __slots__ = ("_items", "_size_bytes")
 
-    def __init__(self, items_max: int = VALUE_ITEMS_MAX) -> None:
-        self._items = items_max
+    def __init__(self, visits_per_item: int = 1) -> None:
+        self._items = visits_per_item * VALUE_ITEMS_MAX
         self._size_bytes = ENCODED_BYTES_MAX
 
     def spend(self, items: int, size_bytes: int = 0) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
 from quorate.consistency.replica.states import RegisterEntry
-from quorate.core.errors import ConfigError, UsageError
+from quorate.core.errors import ConfigError, LimitExceeded, UsageError
 
 Resolver = Literal["lww", "siblings", "merge"]
 RESOLVERS: tuple[Resolver, ...] = ("lww", "siblings", "merge")
@@ -62,7 +62,7 @@ def check_key(key: object) -> str:
         except UnicodeEncodeError as error:
             raise UsageError(f"key {key[:40]!r}... cannot be written as UTF-8") from error
         if size_bytes > KEY_BYTES_MAX:
-            raise UsageError(
+            raise LimitExceeded(
                 f"key {key[:40]!r}... has {size_bytes} bytes; at most {KEY_BYTES_MAX} are allowed"
             )
     return key

@@ -29,7 +29,6 @@ from quorate.core.typed.type_hints import Hint, Scope, class_hints
 from quorate.core.value_checks import (  # tidy-ok: the codec's types
     SCALARS,
     VALUE_DEPTH_MAX,
-    VALUE_ITEMS_MAX,
     SizeBudget,
     fits,
     is_model,
@@ -37,8 +36,8 @@ from quorate.core.value_checks import (  # tidy-ok: the codec's types
 
 Check = Callable[[list[Any], SizeBudget], bool]
 """Returns True if all values of a column certainly survive. An exception counts as False."""
-VISITS_MAX: Final = 3 * VALUE_ITEMS_MAX
-"""The items in the budget of this path, which counts some of them more than once."""
+VISITS_MAX: Final = 3
+"""How often this path may charge its budget for one item."""
 
 to_builtins = partial(msgspec.to_builtins, builtin_types=KEPT, enc_hook=vars)
 _to_sorted = partial(to_builtins, order="deterministic")

@@ -112,7 +112,7 @@ def _special(kind: str, body: Any) -> Any:
         raise UsageError(f"{kind}: not readable: {body!r:.80}") from error
     if kind in STRINGS or kind == "$map":
         raise UsageError(f"{kind}: not a string, or a duplicate key: {body!r:.80}")
-    raise UsageError(f"{kind} cannot be stored: use $bytes, $map, {', '.join(STRINGS)}")
+    raise UsageError(f"{kind} is unknown: use $bytes, $map, {', '.join(STRINGS)}")
 
 
 def _key(key: Any) -> Any:

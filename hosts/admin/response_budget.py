@@ -30,6 +30,7 @@ STALLED_S = 2.0
 URGENT_STALLED_S: Final = 0.25
 """How long a caller may read nothing while a read waits, and while the reserve is used up."""
 POLL_S: Final = 0.02
+"""A waiting read polls, because nothing signals that a caller has stalled."""
 
 
 class ResponseBudget:
@@ -54,7 +55,7 @@ class ResponseBudget:
         del response  # a waiting read must hold no memory
         with suppress(TimeoutError):
             async with time_limit(until - monotonic()), self._queue:
-                while not self._make_room(size_bytes, READS_BYTES_MAX, STALLED_S):
+                while not self._make_room(size_bytes, READS_BYTES_MAX, STALLED_S):  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
                 return await read()
         raise Overloaded(

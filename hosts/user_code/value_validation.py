@@ -26,7 +26,7 @@ def check_id(id_: object, what: str = "a run ID", bytes_max: int = ID_BYTES_MAX)
     """Validate an ID. Raises `UsageError`."""
     text = check_text(id_, what)
     if not 0 < len(text.encode()) <= bytes_max or "*" in text or not text.isprintable():
-        raise UsageError(
+        raise (LimitExceeded if len(text.encode()) > bytes_max else UsageError)(
             f"{what} must be 1 to {bytes_max} bytes of printable characters without a star, "
             f"not {text!r:.60}"
         )

@@ -44,3 +44,29 @@ async def test_callers_wait_for_room_in_the_queue_of_a_lock(host, cluster, /, mo
 
     monkeypatch.setattr("quorate.core.machine.locks.QUEUE_WAITERS_MAX", 3)
     assert counted(await at_once(hold, 20)) == {"ok": 20}
+
+
+@pytest.mark.parametrize("kind", ["lock", "semaphore", "election"])
+@pytest.mark.runner(run=on_follower, bytes_per_s=None)
+async def test_waiters_beyond_the_queue_commit_nothing(host, cluster, /, monkeypatch, kind):
+    claim = {
+        "lock": lambda: host.lock("name"),
+        "semaphore": lambda: host.semaphore("name", 2),
+        "election": lambda: host.election("name").campaign(),
+    }[kind]
+    released, served = asyncio.Event(), []
+
+    async def hold(number):
+        async with claim():
+            served.append(number)
+            await released.wait()
+
+    monkeypatch.setattr("quorate.core.machine.locks.QUEUE_WAITERS_MAX", 3)
+    holders = asyncio.gather(*map(hold, range(20)))
+    await asyncio.sleep(2)  # tidy-ok: virtual time
+    before = await host.kv.put("mark", 0)
+    await asyncio.sleep(10)  # tidy-ok: virtual time
+    assert (await host.kv.put("mark", 1)).index - before.index <= 3
+    released.set()
+    await holders
+    assert sorted(served) == list(range(20))

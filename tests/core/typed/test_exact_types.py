@@ -168,7 +168,7 @@ def test_both_paths_agree(rng, depth):
 @pytest.mark.parametrize(
     ("name", "bug"),
     [
-        ("exact_types._fit", lambda column, room: True),
+        ("exact_types._fit", lambda *_: True),
         ("exact_types._below", lambda room: room),
         ("exact_types.sorted", list),
         ("pydantic_support.has_defaults", lambda kind: False),

@@ -52,7 +52,7 @@ def test_values_without_a_json_form_are_shown_but_not_accepted() -> None:
         ('{"$bytes": "*"}', "not readable"),
         ('{"$bytes": 7}', "not readable"),
         ('{"$bytes": "", "b": 1}', "no other key"),
-        ('{"$when": 1}', "unknown"),
+        ('{"$other": 1}', "unknown"),
         ('{"$map": [[{}, 1]]}', "not readable"),
         ('{"$map": [[1, 1], [1, 2]]}', "a duplicate key"),
         ('{"$decimal": "1,5"}', "not readable"),
@@ -65,3 +65,10 @@ def test_values_without_a_json_form_are_shown_but_not_accepted() -> None:
 def test_a_bad_value_says_what_is_wrong(text: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         from_json(parse(text))
+
+
+def test_only_the_names_of_tags_are_special():
+    document = {"$schema": "https://example.com/s", "address": {"$ref": "#/address"}}
+    assert from_json(document) == to_json(document) == document
+    for tag in ("$bytes", "$map", "$date", "$other", "$unreadable"):
+        assert from_json(to_json({tag: "aGk="})) == {tag: "aGk="}

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from quorate import Host
+from quorate.hosts.cli.standard_input import INPUT_CHARS_MAX
 from tests.hosts.cli.support import Capture, Shell, in_shell
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=in_shell, forward=["capsys"])]
@@ -86,3 +91,33 @@ async def test_a_command_without_a_value_leaves_the_input_of_a_script(
     assert "piped input is not read: pass -" in shell.err
     assert await shell.run("kv", "put", "k", "-", "--text") == 0
     assert await host.kv.get("k") == "next\n"
+
+
+async def test_oversized_input_and_names_are_refused_with_their_reason(
+    shell: Shell, host: Host, /, capsys: Capture, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    (path := tmp_path / "input").write_bytes(b"1\n" * INPUT_CHARS_MAX)
+    for words in (("kv", "put", "k", "-"), ("queue", "put-many", "q", "-")):
+        with path.open() as file:
+            monkeypatch.setattr("sys.stdin", file)
+            assert await shell.run(*words, "--json") == 2
+            assert json.loads(shell.err)["title"] == "Limit exceeded"
+            assert os.lseek(file.fileno(), 0, os.SEEK_CUR) < 1.1 * INPUT_CHARS_MAX
+    for words in (("get", "k" * 20_000), ("put", "k", "1", "--request-id", "é" * 9000)):
+        assert await shell.run("kv", *words, "--json") == 2
+        assert json.loads(shell.err)["title"] == "Limit exceeded"
+
+
+async def test_output_is_utf8_in_another_locale(
+    shell: Shell, host: Host, /, capsys: Capture
+) -> None:
+    await host.kv.put("k", "Zürich 東京")
+    command = [sys.executable, "-m", "quorate", "kv", "get", "k", "--admin", shell.address]
+    latin = os.environ | {"PYTHONIOENCODING": "latin-1"}
+    output = await asyncio.to_thread(subprocess.check_output, command, env=latin)
+    assert "Zürich 東京".encode() in output
+
+
+async def test_a_negative_delay_means_now(shell: Shell, host: Host, /, capsys: Capture) -> None:
+    assert await shell.run("queue", "put", "q", "1", "--delay", "-0.5") == 0
+    assert (await anext(host.queue("q").take(wait=False))).value == 1

@@ -100,16 +100,16 @@ def test_reads_are_limited_by_the_real_size(small, monkeypatch):
 async def test_a_slow_reader_reads_again_and_a_slow_watcher_is_notified(
     _, host, /, small, monkeypatch
 ):
-    watch, load = host.kv.watch("k"), large_values.LargeValueTransfer.load
+    watch, load = host.kv.watch("k"), large_values.LargeValueTransfer._load
     await host.kv.put("k", big(1))
 
-    async def late(self, data, timeout=None):
-        monkeypatch.setattr(large_values.LargeValueTransfer, "load", load)
+    async def late(self, data, left):
+        monkeypatch.setattr(large_values.LargeValueTransfer, "_load", load)
         await host.kv.put("k", big(2))
         await pause(10)
-        return await load(self, data, timeout)
+        return await load(self, data, left)
 
-    monkeypatch.setattr(large_values.LargeValueTransfer, "load", late)
+    monkeypatch.setattr(large_values.LargeValueTransfer, "_load", late)
     assert await host.kv.get("k") == big(2)
     assert "overwritten or deleted" in str((await anext(watch)).value)
     assert (await anext(watch)).value == big(2)

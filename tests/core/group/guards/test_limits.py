@@ -230,3 +230,13 @@ async def test_an_agent_reaches_the_guards_of_its_present_host(a, b, c):
     assert list(await fetcher.fetch()) == ["c", False]
     with pytest.raises(quorate.UsageError, match="running agent"):
         quorate.host_of(fetcher)
+
+
+@scenario
+async def test_a_short_period_delivers_most_of_its_rate_and_no_more(a, b, c):
+    limits = [host.limit("api", 20, per=0.1) for host in (a, b, c)]
+    each = await asyncio.gather(*(greedy(limit, 3) for limit in limits))
+    times = [at for one in each for at in one]
+    assert most_within(times, 0.1) <= 20
+    assert len(times) >= 0.6 * 200 * 3
+    assert min(map(len, each)) > len(times) / 6

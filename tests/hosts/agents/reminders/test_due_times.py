@@ -31,7 +31,7 @@ def test_once_and_again_and_at_a_time() -> None:
     [
         {},
         {"after": 1, "at": 2},
-        {"after": -1},
+        {"after": "1"},
         {"after": "soon"},
         {"after": True},
         {"every": 0.01},

@@ -320,7 +320,7 @@ async def test_invalid_reminder_arguments_are_refused(harness: FakeCluster, /) -
     await harness.start(Clerk)
 
     async def wrong(agent: Any) -> None:
-        for bad in ({"after": -1}, {}, {"every": 0}):
+        for bad in ({"after": "1"}, {}, {"every": 0}):
             with pytest.raises(UsageError):
                 await agent.remind("x", **bad)
         with pytest.raises(UsageError):

@@ -164,7 +164,7 @@ def test_a_timer_beside_the_mailbox_is_found() -> None:
 async def test_invalid_timer_arguments_are_refused(harness: FakeCluster, /) -> None:
     clock = await clock_of(harness)
     bad: Any
-    for bad in ({}, {"after": -1}, {"every": 0}, {"every": "1"}, {"after": float("nan")}):
+    for bad in ({}, {"after": "1"}, {"every": 0}, {"every": "1"}, {"after": float("nan")}):
         with pytest.raises(UsageError):
             clock.timer(clock.tick, **bad)
     bad = 7

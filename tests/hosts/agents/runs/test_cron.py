@@ -91,6 +91,8 @@ def test_cron_lines_follow_the_clocks_of_their_zone(line, now, due):
         ("daily", "UTC", "a cron expression has minute"),
         ("0 7 * * * 2030", "UTC", "with six fields, the first is the second"),
         ("0 0 30 2 *", "UTC", "bad day"),
+        ("@reboot", "UTC", "the nicknames are @hourly"),
+        ("0 22-2 * * *", "UTC", "a range must ascend"),
         (0.01, "UTC", "from one second"),
         (float("nan"), "UTC", "from one second"),
         (None, "UTC", "seconds or a cron expression"),
@@ -107,3 +109,22 @@ def test_an_invalid_calendar_time_is_refused(every, tz, text):
 def test_any_line_is_due_later_or_refused(fields):
     with suppress(quorate.UsageError):
         assert next_due_ms(" ".join(fields), "Asia/Kolkata", due_ms=0, now_ms=10**12) > 10**12
+
+
+@pytest.mark.parametrize(
+    ("line", "numeric"),
+    [
+        ("@hourly", "0 * * * *"),
+        (" @Daily ", "0 0 * * *"),
+        ("@weekly", "0 0 * * 0"),
+        ("@annually", "0 0 1 1 *"),
+        ("0 9 * * SAT-SUN", "0 9 * * 0,6"),
+        ("0 9 * * tue,5-0", "0 9 * * 0,2,5,6"),
+        ("0 0 9 * * mon-sun/3", "0 9 * * 0,1,4"),
+        ("0 9 * * sun-sun", "0 9 * * 0"),
+    ],
+)
+def test_nicknames_and_ranges_to_sunday_have_their_usual_times(line, numeric):
+    for now_ms in range(0, 8 * 86_400_000, 86_400_000):
+        due = [next_due_ms(every, "UTC", due_ms=0, now_ms=now_ms) for every in (line, numeric)]
+        assert due[0] == due[1]

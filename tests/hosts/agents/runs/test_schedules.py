@@ -5,6 +5,8 @@ from datetime import datetime
 import pytest
 
 import quorate
+from quorate.chaos.virtual.cluster import VirtualCluster
+from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.agents.runs import schedules
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 
@@ -158,3 +160,23 @@ async def test_a_paused_schedule_skips_its_times_and_shows_them():
         await pause(3.5)
         (tick,) = await runs.schedules()
         assert (tick.paused, tick.skipped, len(await runs.list())) == (False, 3, 1)
+
+
+async def test_a_step_beyond_its_field_is_refused():
+    async with one_on_b(Clerk) as (cluster, clerk):
+        runs = cluster.hosts["a"].runs
+        for line in ("*/90 * * * *", "0 */36 * * *", "0 0 */45 * *", "0 0 L/2 * *", "0 0 * * 1/14"):
+            with pytest.raises(quorate.UsageError, match="matches only one"):
+                await runs.schedule("tick", clerk.work(), every=line)
+        for line in ("*/7 * * * *", "*/60 */24 * */12 *", "*/30 0 7 * * *", "@daily"):
+            await runs.schedule("tick", clerk.work(), every=line)
+            assert [schedule.every for schedule in await runs.schedules()] == [line]
+
+
+async def test_during_an_upgrade_schedules_are_stored_as_the_previous_release_reads_them():
+    async with VirtualCluster.local(1, command_version_max=COMMAND_VERSION_MIN) as cluster:
+        host = cluster.hosts["a"]
+        clerk = await host.agents.start(Clerk, "clerk")
+        for line, stored in (("@daily", "0 0 * * *"), ("*/90 * * * *", "*/90 * * * *")):
+            await host.runs.schedule("tick", clerk.work(), every=line)
+            assert [schedule.every for schedule in await host.runs.schedules()] == [stored]
