@@ -230,7 +230,8 @@ def _all_parts(item: Any, budget: SizeBudget) -> Collection[object]:
     if isinstance(item, _COLLECTIONS):
         return cast("Collection[object]", item)
     if is_model(type(cast(object, item))):
-        return [*vars(item).values(), *(item.model_extra or {}).values()]
+        extra: dict[str, object] = item.model_extra or {}
+        return [*cast("dict[str, object]", vars(item)).values(), *extra.values()]
     return [part for _, part in parts_of(item) or ()]
 
 

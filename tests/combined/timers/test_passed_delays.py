@@ -1,5 +1,7 @@
 """A delay that has just passed means now, in every call that takes one."""
 
+import asyncio
+
 import quorate
 from tests.hosts.agents.runs.hosts import one_on_b, pause
 
@@ -32,7 +34,7 @@ async def test_jobs_runs_reminders_and_timers_start_at_once():
         await jobs[0].release(delay=-1)
         assert (await anext(ready)).value == 1
         run = await host.runs.start(alarm.ring(), delay=-1)
-        assert await run.result(timeout=1) == "rung"
+        assert await asyncio.wait_for(run, 1) == "rung"
         await alarm.set()
         await pause(1)
         assert await alarm.has_rung() == [True, True]
