@@ -51,14 +51,20 @@ async def page(request: Request) -> Response:
     return FileResponse(Path(__file__).with_name("page.html"))
 
 
-async def place(request: Request) -> Response:
-    """Return the chat's host and its process ID, for the `kill -9` hint."""
+async def status(request: Request) -> Response:
+    """Return the chat's host and process ID for the `kill -9` hint, and any retry in progress."""
     host: quorate.Host = request.app.state.host
     chat = chat_of(request, request.path_params["id"])
     try:
-        await chat.pending()  # starts the chat, or waits until it has a host again
+        questions = await chat.pending()  # starts the chat, or waits until it has a host again
         host_id = (await host.agents.whereis(chat.name)).host
-        return JSONResponse([host_id, await host.kv.get(f"pid/{host_id}")])
+        attempts = 0
+        if questions:  # the ID of a specialist's run begins with that of the answer
+            for run in await host.runs.list(f"{questions[0].run}*", status="open"):
+                if (progress := run.describe())["last_error"]:
+                    attempts = progress["attempts"]
+        pid = await host.kv.get(f"pid/{host_id}")
+        return JSONResponse({"host": host_id, "pid": pid, "attempts": attempts})
     except quorate.QuorateError as error:
         return Response(str(error), 503)
 
@@ -66,7 +72,7 @@ async def place(request: Request) -> Response:
 app = Starlette(
     routes=[
         Route("/", page),
-        Route("/places/{id}", place),
+        Route("/status/{id}", status),
         Mount("/chats", quorate.ai.ChatApp(chat_of, protocol="vercel-ai")),
     ]
 )

@@ -1,7 +1,7 @@
 """Chats on three processes. An answer continues even if its host is killed.
 
     python examples/chat/run.py                                       # no key, no network
-    python examples/chat/run.py --refund                              # the first answer delegates
+    python examples/chat/run.py --refund                              # each answer needs approval
     python examples/chat/run.py --model anthropic:claude-sonnet-5-5
 
 Open one of the printed addresses, ask a question, and run the `kill -9` command shown in the
@@ -13,10 +13,12 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import itertools
 import os
 import sys
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import quorate
 import quorate.ai
@@ -41,14 +43,31 @@ async def keep_running(words: list[str], environment: dict[str, str]) -> None:
         await asyncio.sleep(10)
 
 
+def script_refund(stand_in: quorate.ai.StandIn, body: dict[str, Any]) -> None:
+    """Choose the response from the request alone, since a kill makes the chat repeat a request."""
+    is_billing = any(tool["name"] == "refund" for tool in body["tools"])
+    last = body["messages"][-1]["content"][-1]
+    if last["type"] == "tool_result":
+        is_refunded = "refunded 250" in str(last["content"])
+        who = "I" if is_billing else "Billing"
+        stand_in.then(f"{who} refunded 250 cents." if is_refunded else f"{who} made no refund.")
+    elif is_billing:
+        stand_in.then(tool=("refund", {"cents": 250}))
+    else:
+        stand_in.then("I will ask billing.", tool=("billing", {"task": "Refund 250 cents."}))
+
+
 async def main(args: argparse.Namespace) -> None:
-    async with quorate.ai.StandIn(pause_s=0.25) as stand_in, asyncio.TaskGroup() as processes:
+    numbers = itertools.count(1)  # each text differs, so that a repeated request shows
+
+    def script(request: Any) -> None:
         if args.refund:
-            stand_in.then("I will ask billing.", tool=("billing", {"task": "Refund 250 cents."}))
-            stand_in.then(tool=("refund", {"cents": 250}))
-            stand_in.then("The request is closed.").then("Billing has closed your request.")
-        for number in range(1, 10_000):  # each text differs, so that a repeated request shows
-            stand_in.then(f"This is answer {number}. {SLOW_TEXT}")
+            script_refund(stand_in, request.body)
+        else:
+            stand_in.then(f"This is answer {next(numbers)}. {SLOW_TEXT}")
+
+    stand_in = quorate.ai.StandIn(pause_s=0.25, on_request=script)
+    async with stand_in, asyncio.TaskGroup() as processes:
         environment = {**os.environ, **({} if args.model else stand_in.environment)}
         for host, port in zip("abc", args.ports, strict=True):
             words = [host, args.peers, args.model or "anthropic:stand-in", port]

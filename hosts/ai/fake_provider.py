@@ -10,7 +10,7 @@ import asyncio
 import json
 import re
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Self
@@ -51,14 +51,18 @@ class StandIn:
 
     Args:
         pause_s: Seconds to wait before each streamed word.
+        on_request: Called with each request before it is answered, so that `then` can depend on it.
 
     Attributes:
         url: The base URL, once the server has started.
         requests: The last 1000 requests.
     """
 
-    def __init__(self, *, pause_s: float = 0.0) -> None:
+    def __init__(
+        self, *, pause_s: float = 0.0, on_request: Callable[[RecordedRequest], object] | None = None
+    ) -> None:
         self.pause_s = pause_s
+        self._on_request = on_request
         self.url = ""
         self.requests: deque[RecordedRequest] = deque(maxlen=REQUESTS_KEPT)
         self._script: deque[_Act] = deque()
@@ -122,6 +126,8 @@ class StandIn:
         except (ValueError, LookupError, TypeError, AttributeError):
             return _refusal(400)
         self.requests.append(RecordedRequest(request.headers.get("Idempotency-Key", ""), body))
+        if self._on_request is not None:
+            self._on_request(self.requests[-1])
         self._count += 1
         act = self._script.popleft() if self._script else _Act(_echo(question))
         if act.status != 200:
