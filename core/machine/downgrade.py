@@ -34,6 +34,8 @@ def downgrade(command: Sequence[Any]) -> Sequence[Any]:
         ns, key, value, lease, *condition = command[1:]
         compare = condition and _compare((ns, key, *condition))[2:]
         return (op, ns, key, _value(ns, value), lease, *compare)
+    if op in (ops.JOB_CANCEL, ops.JOB_RETRY):  # without the revision
+        return command[: 4 if op == ops.JOB_CANCEL else 5]
     return command[:2] if op == ops.LEASE_REVOKE else command
 
 

@@ -63,6 +63,7 @@ REQUEST_REUSED: Final = failed("request_reused")
 REQUESTS_FULL: Final = failed("requests_full")
 JOBS_MOVED: Final = failed("jobs_moved")
 JOB_LOST: Final = failed("job_lost")
+JOB_CHANGED: Final = failed("job_changed")
 NOT_ORDERED: Final = failed("not_ordered")
 UPLOAD_GONE: Final = failed("upload_gone")
 
@@ -128,6 +129,7 @@ FAILURES: Final[Mapping[str, tuple[type[QuorateError], str]]] = {
     ),
     "jobs_moved": (NotCommitted, "the group has just switched to its job commands: try again"),
     "job_lost": (JobLost, "the job is no longer running under this token; nothing was changed"),
+    "job_changed": (Refused, "it has changed since that revision, so nothing was done"),
     "upload_gone": (NotCommitted, "the upload of a large value expired before it was used"),
     "not_ordered": (
         WrongType,

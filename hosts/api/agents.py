@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypedDict
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from quorate.core.errors import NotFound, QuorateError, UsageError
-from quorate.core.timeouts import time_limit
+from quorate.core.errors import NotFound, QuorateError, Refused, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import (
     BODY,
@@ -24,6 +23,7 @@ from quorate.hosts.api.fields import (
     LeaseId,
     Limit,
     Object,
+    Positive,
     Time,
     Value,
     Word,
@@ -124,6 +124,8 @@ async def list_agents(call: Call, request: ListAgents) -> dict[str, Any]:
     Without a majority, the list is this host's copy, which may be stale.
     """
     import asyncio
+
+    from quorate.core.timeouts import time_limit
 
     wanted: dict[str, Any] = msgspec.structs.asdict(request) | {"limit": PAGE_AGENTS}
     with suppress(QuorateError, TimeoutError):  # Without a majority, use the local copy.
@@ -320,9 +322,13 @@ async def call_agent(call: Call, request: CallAgent) -> Answer:
 # --- Changing and stopping ------------------------------------------------------------------------
 
 
+Life = Annotated[Positive | None, "Return 409 unless the agent still has this `life` in the list"]
+
+
 class Move(OneAgent):
     to: Annotated[Word, "The ID of a host"]
     strategy: Literal["checkpoint_restore", "state_transfer", "cold_start"] | None = None
+    life: Life = None
 
 
 @Operation(
@@ -335,7 +341,7 @@ class Move(OneAgent):
         "agent move",
         "name",
         Argument("to", metavar="HOST"),
-        "--strategy",
+        "--strategy --life",
         show="{name} is on {host}, epoch {epoch}",
     ),
 )
@@ -344,8 +350,11 @@ async def move(call: Call, request: Move) -> Place:
 
     Messages stay in order. If the move fails, the agent continues on its old host.
     """
-    agents = call.host.agents
-    place = await agents.move(request.name, request.to, request.strategy, timeout=call.timeout)
+    from quorate.hosts.model.names import check_name
+
+    place = await call.host.runtime.agents.parts.migration.move(
+        check_name(request.name), request.to, request.strategy, call.timeout, life=request.life or 0
+    )
     return Place(request.name, **place._asdict())
 
 
@@ -375,6 +384,7 @@ async def update_meta(call: Call, request: UpdateMeta) -> MetaSet:
 
 class StopAgent(OneAgent):
     reason: Reason = BY_AN_OPERATOR
+    life: Life = None
 
 
 class Stopped(Struct):
@@ -386,7 +396,7 @@ class Stopped(Struct):
     f"DELETE {AGENT}",
     python="Agents.stop",
     client="agents.stop",
-    command=Command("agent stop", "name --reason", show="{name} is stopped"),
+    command=Command("agent stop", "name --reason --life", show="{name} is stopped"),
 )
 async def stop(call: Call, request: StopAgent) -> Stopped:
     """Stop an agent.
@@ -394,8 +404,16 @@ async def stop(call: Call, request: StopAgent) -> Stopped:
     Its state is deleted unless its class sets `keep_state`, and the agents that depend on it also
     stop. Returns 404 if the agent does not exist.
     """
-    if not await call.host.agents.stop(request.name, request.reason, **call.change):
-        raise NotFound(f"no agent {request.name!r} exists")
+    name, stop = request.name, call.host.agents._stop  # pyright: ignore[reportPrivateUsage]
+    try:
+        existed = await call.host.runtime.group.once.again(
+            lambda left_s: stop(name, request.reason, left_s, call.request_id, request.life or 0),
+            **call.change,
+        )
+    except NotFound:  # only the condition raises it
+        raise Refused(f"agent {name!r} was stopped and started again; nothing was done") from None
+    if not existed:
+        raise NotFound(f"no agent {name!r} exists")
     return Stopped(request.name)
 
 
@@ -543,10 +561,12 @@ class Mailbox(Activity):
     more: bool
 
 
-async def _dead_letters(call: Call, name: str | None, skip: int = 0) -> dict[str, Any]:
+async def _dead_letters(
+    call: Call, name: str | None, skip: int = 0, limit: int | None = None
+) -> dict[str, Any]:
     letters = await call.host.runtime.agents.parts.read_dead_letters(name)
     rows = ({**one._asdict(), "id": one.id} for one in letters[::-1][skip:])
-    return _newest("dead_letters", rows, len(letters))
+    return _newest("dead_letters", rows, limit or len(letters))
 
 
 @Operation(
@@ -657,6 +677,7 @@ class DeadLetters(Struct):
 
 class ListDeadLetters(Struct):
     skip: Annotated[int, Meta(ge=0), "Omit this many of the newest"] = 0
+    limit: Annotated[Positive | None, "Maximum number of results"] = None
 
 
 def _show_dead_letters(body: Any, args: object) -> str:
@@ -679,7 +700,7 @@ async def dead_letters(call: Call, request: ListDeadLetters) -> dict[str, Any]:
     These [dead letters](agents.md#dead-letters) are stored in the Raft group and on this host.
     `more` is true if older ones were omitted.
     """
-    return await _dead_letters(call, None, request.skip)
+    return await _dead_letters(call, None, request.skip, request.limit)
 
 
 class OneDeadLetter(Struct):

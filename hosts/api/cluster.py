@@ -222,6 +222,32 @@ async def overview(call: Call, request: Empty) -> Object:
     return {**found, "role": call.role}
 
 
+class Failures(Struct):
+    runs: Annotated[int | None, "Null if there are too many runs to count"]
+    undos: Annotated[list[str], "The IDs of the runs whose undo has failed"]
+    queues: Annotated[dict[str, int], "The number of dead letters in each queue that has any"]
+    topics: Annotated[dict[str, int], "The same for topics"]
+    agents: Annotated[int, "The number of dead letters that `agents.dead_letters` lists"]
+
+
+@Operation(
+    "cluster.failures",
+    "GET /v1/failures",
+    missing=dict.fromkeys(
+        ("python", "command"), "This is the dashboard's data, and its fields are not stable."
+    ),
+    response=Failures,
+)
+async def failures(call: Call, request: Empty) -> Object:
+    """Count the stored failed runs, failed undos and dead letters.
+
+    The fields are not stable.
+    """
+    from quorate.hosts.health.stored_failures import stored_failures
+
+    return await stored_failures(call.host, call.timeout)
+
+
 class History(Struct):
     start: Annotated[float, Meta(description="The Unix time at which the first interval begins")]
     step_s: float

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from quorate.core.retry import OutcomeTracker
 from quorate.hosts.api.call import Call
 
 T = TypeVar("T", int, bool)
@@ -16,6 +15,8 @@ async def unless_finished(call: Call, thing: str, work: Callable[..., Awaitable[
 
     A request that did not finish runs again, so `work` must be safe to repeat.
     """
+    from quorate.core.retry import OutcomeTracker
+
     if call.request_id is None:
         return await work(timeout=call.timeout)
     group = call.host.runtime.group

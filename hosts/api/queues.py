@@ -5,16 +5,15 @@ A worker finishes a job with the token that it got on taking the job, through an
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
-from msgspec.structs import astuple
+from msgspec.structs import asdict
 
-from quorate.core.errors import NotFound, Overloaded
-from quorate.core.timeouts import time_limit
+from quorate.core.errors import NotFound, Overloaded, Refused
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import (
     LIST_ITEMS_MAX,
@@ -63,6 +62,16 @@ class OneJob(OneQueue):
     id: Annotated[str, "The job ID"]
 
 
+class SeenJob(OneJob):
+    revision: Annotated[Count | None, "Return 409 if the job has changed since this revision"] = (
+        None
+    )
+
+
+class SeenJobs(OneQueue):
+    revision: Annotated[Count | None, "Skip the jobs that have changed since this revision"] = None
+
+
 class TakenJob(OneJob):
     # A negative token is not refused: like any other wrong token, it holds no job.
     token: Annotated[
@@ -97,6 +106,23 @@ async def _job(call: Call, request: OneJob) -> handles.Job[Any]:
     return await call.host.queue(request.name).get(request.id, timeout=call.timeout)
 
 
+async def _change_seen(
+    call: Call, request: SeenJob, verb: str, change: Callable[..., Awaitable[None]]
+) -> None:
+    """Call a method of `Jobs` on the condition that the job has not changed."""
+    from quorate.hosts.queues.job import revision_of
+
+    async def work(timeout: float) -> bool:
+        # The command checks again, atomically, but not in a group at the previous command version.
+        job = await _job(call, request)
+        if revision_of(job) > (request.revision or 0) or job.status == "done":
+            raise Refused(f"job {job.id!r} has changed, and is now {job.status}; nothing was done")
+        await change(timeout, request.name, request.id, revision=request.revision)
+        return True
+
+    await unless_finished(call, f"job.{verb}\0{request.name}\0{request.id}", work)
+
+
 async def _taken(call: Call, request: TakenJob) -> handles.Job[Any]:
     return (await _job(call, request)).taken_with(request.token)
 
@@ -111,7 +137,17 @@ class ListJobs(OneQueue):
     times: Annotated[bool, "Also say when each job was enqueued, and when its delay ends"] = False
 
 
-class ListedJob(Job):
+class StoredJob(Job):
+    revision: Annotated[int, "The revision of the job's last change"]
+
+
+def _stored(job: handles.Job[Any]) -> StoredJob:
+    from quorate.hosts.queues.job import revision_of
+
+    return StoredJob(**asdict(_shown(job)), revision=revision_of(job))
+
+
+class ListedJob(StoredJob):
     enqueued: Time | UnsetType = UNSET
     due: Time | UnsetType = UNSET
     value_cut: Annotated[bool, Meta(description="`value` only states the size")] | UnsetType = UNSET
@@ -124,7 +160,7 @@ class Jobs(Page):
 def _listed(call: Call, request: ListJobs, job: handles.Job[Any]) -> ListedJob:
     from quorate.hosts.queues.job import unloaded_value
 
-    listed, group = ListedJob(*astuple(_shown(job))), call.host.runtime.group
+    listed, group = ListedJob(**asdict(_stored(job))), call.host.runtime.group
     if unloaded_value(job):
         listed.value_cut = True
     if request.times and (row := group.machine.jobs.row(request.name, job.id)):
@@ -231,13 +267,14 @@ class QueueActivity(Queue):
 
 
 class QueueDetails(QueueActivity):
+    revision: Annotated[int, "The revision at which the figures were read"]
     workers: list[QueueWorker]
     unanswered: Unanswered
 
 
 def _show_queue(body: Any, args: object) -> str:
-    figures = ("name", "depth", "ready", "running", "oldest_s", "failed", "put_total")
-    head = agent_tables.pairs({name: body[name] for name in figures} | body["options"])
+    figures = ("name", "depth", "ready", "running", "oldest_s", "failed", "put_total", "revision")
+    head = agent_tables.pairs({name: body.get(name) for name in figures} | body["options"])
     workers = tables.things(body["workers"], "no workers")
     return f"{head}\n\n{workers}{tables.unanswered(body['unanswered'])}"
 
@@ -331,11 +368,11 @@ async def delete(call: Call, request: OneQueue) -> Named:
 
     Workers keep waiting, and a later job creates the queue again.
     """
-    await _purge(call, request.name, "", delete=True)
+    await _purge(call, request.name, "", 0, delete=True)
     return Named(request.name)
 
 
-class PurgeJobs(OneQueue):
+class PurgeJobs(SeenJobs):
     status: Annotated[Literal[Status, "all"], "The status of the jobs to delete"] = "waiting"
 
 
@@ -356,13 +393,14 @@ async def purge(call: Call, request: PurgeJobs) -> Purged:
     The default status is `waiting`. Jobs that are enqueued meanwhile are kept.
     """
     status = "" if request.status == "all" else request.status
-    return Purged(await _purge(call, request.name, status, delete=False))
+    return Purged(await _purge(call, request.name, status, request.revision or 0, delete=False))
 
 
-async def _purge(call: Call, name: str, status: str, *, delete: bool) -> int:
+async def _purge(call: Call, name: str, status: str, revision: int, *, delete: bool) -> int:
     from quorate.hosts.queues.queue import purge_for_http
 
-    work = partial(purge_for_http, call.host.queue(name), status, call.request_id, delete=delete)
+    queue = call.host.queue(name)
+    work = partial(purge_for_http, queue, status, call.request_id, revision, delete=delete)
     return await unless_finished(call, f"queue.purge\0{name}\0{status}\0{delete}", work)
 
 
@@ -475,13 +513,13 @@ async def put_many(call: Call, request: PutJobs) -> Ids:
     client="jobs.get",
     command=Command("queue get", show=lambda body, _: agent_tables.pairs(body)),
 )
-async def get(call: Call, request: OneJob) -> Job:
+async def get(call: Call, request: OneJob) -> StoredJob:
     """Get a job's status and its value or result.
 
     Once the job is done, `value` is its result. Returns 404 if the job does not exist or has
     expired.
     """
-    return _shown(await _job(call, request))
+    return _stored(await _job(call, request))
 
 
 @Operation(
@@ -491,12 +529,17 @@ async def get(call: Call, request: OneJob) -> Job:
     client="jobs.retry",
     command=Command("queue retry", show="{id} is requeued"),
 )
-async def retry(call: Call, request: OneJob) -> Id:
+async def retry(call: Call, request: SeenJob) -> Id:
     """Requeue a failed job.
 
     This resets its attempt count. Returns 409 if the job's status is not `failed`.
     """
-    await (await _job(call, request)).retry(**call.change)
+    if request.revision:
+        await _change_seen(
+            call, request, "retry", partial(call.host.runtime.queues.retry, request_id="")
+        )
+    else:
+        await (await _job(call, request)).retry(**call.change)
     return Id(request.id)
 
 
@@ -510,14 +553,14 @@ class RetriedJobs(Struct):
     command=Command("queue retry-failed", show="jobs requeued: {retried}"),
     missing={"python": "Call `Job.retry` on the jobs that `Queue.list` returns."},
 )
-async def retry_failed(call: Call, request: OneQueue) -> RetriedJobs:
+async def retry_failed(call: Call, request: SeenJobs) -> RetriedJobs:
     """Requeue all failed jobs.
 
     The call is not atomic. After an error, repeat it to requeue the remaining jobs.
     """
     from quorate.hosts.queues.queue import retry_failed_for_http
 
-    work = partial(retry_failed_for_http, call.host.queue(request.name))
+    work = partial(retry_failed_for_http, call.host.queue(request.name), request.revision or 0)
     return RetriedJobs(await unless_finished(call, f"queue.retry_failed\0{request.name}", work))
 
 
@@ -528,13 +571,17 @@ async def retry_failed(call: Call, request: OneQueue) -> RetriedJobs:
     client="jobs.cancel",
     command=Command("queue cancel", show="{id} is not queued"),
 )
-async def cancel(call: Call, request: OneJob) -> Id:
+async def cancel(call: Call, request: SeenJob) -> Id:
     """Remove a job from the queue.
 
-    A job that is done or missing is ignored. The result of a worker that has the job is rejected.
+    Without `revision`, a job that is done or missing is ignored. The result of a worker that has
+    the job is rejected.
     """
-    with suppress(NotFound):
-        await (await _job(call, request)).cancel(**call.change)
+    if request.revision:
+        await _change_seen(call, request, "cancel", call.host.runtime.queues.cancel)
+    else:
+        with suppress(NotFound):
+            await (await _job(call, request)).cancel(**call.change)
     return Id(request.id)
 
 
@@ -571,6 +618,7 @@ async def take(call: Call, request: TakeJob) -> Taken:
     counts only after the first extension.
     """
 
+    from quorate.core.timeouts import time_limit
     from quorate.hosts.queues.queue import hand_back_for_http, take_for_http
 
     queue = call.host.queue(request.name)

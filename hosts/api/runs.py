@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from argparse import Namespace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -355,6 +356,7 @@ class Timeline(Run, kw_only=True):
     delayed_until: Annotated[Time | None, Meta(description="When a delayed run will begin")]
     traceback: str | None
     generation: int
+    etag: Annotated[str, Meta(description="Changes when the run ends or is retried")]
     waits_at: Annotated[list[str], Meta(description="The lines at which the body waits")]
     unreceived: Annotated[dict[str, int], Meta(description="Waiting messages, counted by name")]
     cancelled_children: Annotated[dict[str, Time], Meta(description="When it cancelled each")]
@@ -463,6 +465,10 @@ async def send(call: Call, request: Send) -> Id:
     return Id(request.id)
 
 
+class SeenRun(OneRun):
+    etag: Annotated[str, "Return 409 unless the run's timeline still has this `etag`"] = ""
+
+
 class CancelledRun(Id):
     already_ended: bool
 
@@ -477,9 +483,9 @@ def _show_cancelled(body: Any, args: object) -> str:
     f"POST {RUN}/cancel",
     python="Run.cancel",
     client="run.cancel",
-    command=Command("run cancel", "id", show=_show_cancelled),
+    command=Command("run cancel", "id --etag", show=_show_cancelled),
 )
-async def cancel(call: Call, request: OneRun) -> CancelledRun:
+async def cancel(call: Call, request: SeenRun) -> CancelledRun:
     """Cancel a run and undo its steps.
 
     If the run has already ended, `already_ended` is true and only its failed undos are retried.
@@ -488,11 +494,15 @@ async def cancel(call: Call, request: OneRun) -> CancelledRun:
     ended = run.status in ("done", "failed", "cancelled")
     if call.request_id is not None:  # A repeated request gets the first response.
         ended = await once.first(f"run.cancel\0{run.id}", call.request_id, ended, call.timeout)
-    await run.cancel(**call.change)
-    return CancelledRun(run.id, ended)
+
+    async def work(timeout: float) -> bool:
+        await once.again(partial(run._cancel, request.etag), **call.change)  # pyright: ignore[reportPrivateUsage]
+        return ended
+
+    return CancelledRun(run.id, await unless_finished(call, f"run.cancelled\0{run.id}", work))
 
 
-class RetryRun(OneRun):
+class RetryRun(SeenRun):
     step: Annotated[str, "The step from which to retry"] = ""
 
 
@@ -501,7 +511,7 @@ class RetryRun(OneRun):
     f"POST {RUN}/retry",
     python="Run.retry",
     client="run.retry",
-    command=Command("run retry", "id step? --request-id", show="{id} is being retried"),
+    command=Command("run retry", "id step? --etag --request-id", show="{id} is being retried"),
 )
 async def retry(call: Call, request: RetryRun) -> Id:
     """Retry a run.
@@ -509,7 +519,9 @@ async def retry(call: Call, request: RetryRun) -> Id:
     A failed, cancelled or suspended run repeats the step that failed and those that were undone.
     Returns 409 if the run is running or done.
     """
-    await (await find(call, request)).retry(request.step, **call.change)
+    run = await find(call, request)
+    attempt = partial(run._retry, request.step, call.request_id or "", request.etag)  # pyright: ignore[reportPrivateUsage]
+    await call.host.runtime.group.once.again(attempt, **call.change)
     return Id(request.id)
 
 

@@ -25,7 +25,8 @@ class QueueActivity:
     async def one(self, name: str, timeout_s: float) -> Row:
         """Describe a queue. One that does not exist is empty, and has the default options."""
         consumers, silent = await self._clients.consumers([name], timeout_s)
-        return self._describe([name], consumers, silent)[0] | {"unanswered": silent}
+        more = {"unanswered": silent, "revision": self._group.machine.revision}
+        return self._describe([name], consumers, silent)[0] | more
 
     async def page(self, after: str, limit: int, timeout_s: float) -> tuple[list[Row], list[str]]:
         """Describe the queues that have jobs or consumers. Also return the silent hosts."""

@@ -271,6 +271,11 @@ def existed_before_put(job: Job[Any]) -> bool:
     return "status" in job._view  # pyright: ignore[reportPrivateUsage]
 
 
+def revision_of(job: Job[Any]) -> int:
+    """Return the revision of the last change of a job that was read or listed, or else 0."""
+    return job._view.get("revision", 0)  # pyright: ignore[reportPrivateUsage]
+
+
 def unloaded_value(job: Job[Any]) -> str:
     """Return a description of a large value that was not loaded, or "" if the job has its value."""
     data = job._data  # pyright: ignore[reportPrivateUsage]

@@ -406,7 +406,8 @@ class Jobs:
         if (stored := self._find(checks.name(queue), checks.job_id(id_))) is None:
             raise _not_found(queue, id_)
         rules = machine.jobs.rules(queue).of_stage(stored[0].stage)
-        return self._view(queue, id_, *stored) | {"on": rules.on, "tries": rules.tries}
+        more = {"on": rules.on, "tries": rules.tries, "revision": stored[0].revision}
+        return self._view(queue, id_, *stored) | more
 
     async def known(self, left_s: float, queue: str, ids: Iterable[str]) -> list[View]:
         """Return those of the jobs that exist, with a linearizable read."""
@@ -436,11 +437,17 @@ class Jobs:
             await self._regrouping[queue].wait()
         return view
 
-    async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> None:
-        """Requeue a failed job. Raises `NotFound`, `Refused`."""
+    async def retry(
+        self, left_s: float, queue: str, id_: str, request_id: str, revision: int = 0
+    ) -> None:
+        """Requeue a failed job, unless it has changed since `revision`.
+
+        Raises `NotFound`, `Refused`.
+        """
         queue, id_ = checks.name(queue), checks.job_id(id_)
         try:
-            status = await self.writes.retry(await self._await_time(left_s), queue, id_, request_id)
+            left_s = await self._await_time(left_s)
+            status = await self.writes.retry(left_s, queue, id_, request_id, revision)
         except NotFound:
             raise _not_found(queue, id_) from None
         except LockLost:
@@ -450,10 +457,10 @@ class Jobs:
         if status:
             raise Refused(f"job {id_!r} is {status}: only a failed job can be retried")
 
-    async def cancel(self, left_s: float, queue: str, id_: str) -> None:
-        """Delete a job, unless it is done."""
+    async def cancel(self, left_s: float, queue: str, id_: str, revision: int = 0) -> None:
+        """Delete a job, unless it is done. Raises `Refused` if it has changed since `revision`."""
         queue, id_ = checks.name(queue), checks.job_id(id_)
-        await self.writes.cancel(await self._await_time(left_s), queue, id_)
+        await self.writes.cancel(await self._await_time(left_s), queue, id_, revision)
 
     async def purge_start(self, left_s: float, queue: str) -> Cursor:
         """Return an `after` for `purge` that covers only the jobs that the queue has now."""
@@ -485,7 +492,7 @@ class Jobs:
             for id_ in ids:
                 job = self._group.machine.jobs.get(queue, id_)
                 if job and status in ("", job[0].status):
-                    view = self._view(queue, id_, *job)
+                    view = self._view(queue, id_, *job) | {"revision": job[0].revision}
                     if not budget.take(view):
                         return jobs, jobs[-1]["id"]
                     jobs.append(view)

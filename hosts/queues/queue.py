@@ -7,6 +7,7 @@ makes it the input of the next.
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter
@@ -47,7 +48,7 @@ from quorate.hosts.model.durable_message import retry_fields
 from quorate.hosts.model.hooks import Delivery
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
-from quorate.hosts.queues.job import Job, QueueRef
+from quorate.hosts.queues.job import Job, QueueRef, revision_of
 from quorate.hosts.queues.outbox import (
     JobOutbox,
     committing_turn,
@@ -681,23 +682,43 @@ async def take_for_http(
 
 
 async def purge_for_http(
-    queue: Queue[V], status: str, request_id: str | None, *, delete: bool, timeout: float
+    queue: Queue[V],
+    status: str,
+    request_id: str | None,
+    revision: int = 0,
+    *,
+    delete: bool,
+    timeout: float,
 ) -> int:
-    """Purge or delete a queue. A repeated request ID keeps the jobs put since its first use."""
+    """Purge or delete a queue.
+
+    The jobs that have changed since `revision` are kept. Without it, a repeated request ID keeps
+    the jobs that were put since its first use.
+    """
     ref, start = queue._ref, ""  # pyright: ignore[reportPrivateUsage]
-    if request_id is not None:
+    if revision:
+        # Every job was put after the time 0, so its revision alone decides.
+        start = [revision, 0, *((await ref.jobs.purge_start(timeout, ref.name))[2:] or ("", ""))]
+    elif request_id is not None:
         start = await ref.jobs.purge_start(timeout, ref.name)
         thing = f"queue.purge.start\0{ref.name}\0{status}\0{delete}"
         start = await ref.transport.once.first(thing, request_id, start, timeout)
     return await queue._purge(status, timeout, delete=delete, start=start)  # pyright: ignore[reportPrivateUsage]
 
 
-async def retry_failed_for_http(queue: Queue[V], *, timeout: float) -> int:
-    """Requeue the failed jobs, each at most once, and return their number."""
+async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: float) -> int:
+    """Requeue the failed jobs, each at most once, and return their number.
+
+    The jobs that have changed since `revision` are skipped.
+    """
+    jobs = queue._ref.jobs  # pyright: ignore[reportPrivateUsage]
 
     async def retry(job: Job[V]) -> bool:
+        if 0 < revision < revision_of(job):
+            return False
         try:
-            await job.retry(timeout=timeout)
+            with write_in_flight():
+                await jobs.retry(timeout, queue.name, job.id, "", revision)
         except LockLost:
             raise
         except (NotFound, Refused):  # somebody else has retried or deleted it
@@ -705,7 +726,8 @@ async def retry_failed_for_http(queue: Queue[V], *, timeout: float) -> int:
         return True
 
     total, after = 0, ""
-    left = (await queue.describe(timeout=timeout))["failed"]
+    # The count ends the loop while jobs keep failing. With a revision, those are only skipped.
+    left = sys.maxsize if revision else (await queue.describe(timeout=timeout))["failed"]
     try:
         while left and after is not None:
             page = await queue.list(status="failed", after=after, limit=min(left, RETRIES_AT_ONCE))

@@ -62,11 +62,13 @@ class Writes:
         self.reported: Counter[str] = Counter()
         """How many reports this host has had accepted, by verb."""
 
-    async def _propose(self, left_s: float, command: Command, size: int = 0) -> Any:
+    async def _propose(
+        self, left_s: float, command: Command, size: int = 0, what: str = "a job"
+    ) -> Any:
         group = self._group
         group.check_running()
         _, _, answer = await group.propose(command, size or len(codec.dumps(command)), left_s)
-        return results.raise_for(answer, "a job")
+        return results.raise_for(answer, what)
 
     async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
         await self._propose(left_s, job_commands.set_rules(queue, rules))
@@ -133,13 +135,16 @@ class Writes:
             answer = cast("asyncio.Future[object]", sent.waiter)
             answer.add_done_callback(lambda _: answer.exception())
 
-    async def retry(self, left_s: float, queue: str, id_: str, request_id: str) -> str:
+    async def retry(
+        self, left_s: float, queue: str, id_: str, request_id: str, revision: int
+    ) -> str:
         """Requeue a failed job. Return "", or the status that forbids it."""
-        command = job_commands.retry(queue, self._group.time.now_ms(), id_, request_id)
-        return (await self._propose(left_s, command))[1]
+        command = job_commands.retry(queue, self._group.time.now_ms(), id_, request_id, revision)
+        return (await self._propose(left_s, command, what=f"job {id_!r}"))[1]
 
-    async def cancel(self, left_s: float, queue: str, id_: str) -> None:
-        await self._propose(left_s, job_commands.cancel(queue, self._group.time.now_ms(), id_))
+    async def cancel(self, left_s: float, queue: str, id_: str, revision: int) -> None:
+        command = job_commands.cancel(queue, self._group.time.now_ms(), id_, revision)
+        await self._propose(left_s, command, what=f"job {id_!r}")
 
     async def purge(
         self, left_s: float, queue: str, statuses: Sequence[str], after: Cursor, *, delete: bool

@@ -75,7 +75,6 @@ async def a_host_is_drained_and_another_leads(reader, cluster):
     await reader.orders("#host-c", "Undrain", lambda: not a.agents.hosts()[2]["draining"])
     for host in "ba":
         await reader.orders(f"#host-{host}", "Make leader", lambda host=host: a.leader == host)
-    await reader.presses("#outcome button", "Close")
 
 
 async def links_are_cut_and_heal(reader, cluster):
@@ -127,15 +126,15 @@ async def a_disk_fills(reader, cluster):
     await reader.looks("events")
 
 
-async def is_one_line(reader):
-    assert (await reader.page.locator("#health").bounding_box())["height"] < 70
+async def heading_is_whole(reader):
+    assert await reader.page.locator("h1").evaluate("h1 => h1.scrollWidth <= h1.clientWidth")
 
 
 async def the_hosts_die(reader, cluster):
     await reader.presses("nav a", "Cluster")
     await cluster.kill("c")
     await reader.sees("h1", "host c is down or cut off")
-    await is_one_line(reader)
+    await heading_is_whole(reader)
     await reader.presses("#health summary", "")
     await reader.sees("#health code", "quorate member remove c")
     await reader.looks("dead-host")
@@ -145,7 +144,7 @@ async def the_hosts_die(reader, cluster):
     await reader.sees("#health p", "Host b is down")  # it stays expanded
     await reader.looks("no-quorum-expanded")
     await reader.presses("#health summary", "")
-    await is_one_line(reader)
+    await heading_is_whole(reader)
     await reader.sees("#local-copy", "may be outdated")
     await reader.looks("no-quorum")
     await cluster.kill("a")

@@ -117,7 +117,6 @@ async def dead_letters_are_retried_and_deleted(reader, a):
     await fail(2)
     await reader.orders("#dead-letters", "Delete all", have(2, 0))
     await reader.sees("#dead-letters", "when its last attempt has failed")
-    await reader.presses("#outcome button", "Close")
 
 
 async def keys_and_names_are_listed(reader, a, client):

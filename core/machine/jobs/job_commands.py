@@ -136,14 +136,14 @@ def exchange(
     return (*command, host) if host else command
 
 
-def retry(queue: str, now_ms: int, id_: str, request_id: str) -> Command:
-    """Requeue a failed job, unless its last retry had this request ID."""
-    return (ops.JOB_RETRY, queue, now_ms, id_, request_id)
+def retry(queue: str, now_ms: int, id_: str, request_id: str, revision: int = 0) -> Command:
+    """Requeue a failed job, unless its last retry had this request ID. See also `cancel`."""
+    return (ops.JOB_RETRY, queue, now_ms, id_, request_id, revision)
 
 
-def cancel(queue: str, now_ms: int, id_: str) -> Command:
-    """Delete a job, unless it is done."""
-    return (ops.JOB_CANCEL, queue, now_ms, id_)
+def cancel(queue: str, now_ms: int, id_: str, revision: int = 0) -> Command:
+    """Delete a job, unless it is done. With `revision`, fail if it has changed since then."""
+    return (ops.JOB_CANCEL, queue, now_ms, id_, revision)
 
 
 def set_rules(queue: str, options: dict[str, Any]) -> Command:
@@ -325,13 +325,14 @@ def _take(take: Any) -> None:
 
 
 def _retry(command: Sequence[Any]) -> None:
-    sequence, op, queue, now_ms, id_, request_id = command
-    _cancel((sequence, op, queue, now_ms, id_))
+    sequence, op, queue, now_ms, id_, request_id, *revision = command
+    _cancel((sequence, op, queue, now_ms, id_, *revision))
     text("request ID", request_id, limits.JOB_REQUEST_BYTES_MAX, 0)
 
 
 def _cancel(command: Sequence[Any]) -> None:
-    _, _, queue, now_ms, id_ = command
+    _, _, queue, now_ms, id_, revision = command if len(command) > 5 else (*command, 0)
+    integer("revision", revision)
     check_queue(queue)
     _time(now_ms)
     check_id(id_)

@@ -145,6 +145,10 @@ class JobRow(NamedTuple):
         """Whether the job is delayed by `misplaced`. A job that was declined has a `ttl_ms`."""
         return bool(self.stage_names and self.declines and self.due_ms and not self.ttl_ms)
 
+    def has_changed(self, since_revision: int = 0) -> bool:
+        """Return whether a caller that saw the job at this revision is out of date. 0 never is."""
+        return 0 < since_revision < self.revision
+
     def at(self, revision: int) -> JobRow:
         return make_row(self[:-1] + (revision,))  # noqa: RUF005  (unpacking is slower)
 

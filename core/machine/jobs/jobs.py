@@ -410,25 +410,30 @@ class JobApplier:
 
     def retry(self, command: list[Any]) -> Result:
         """[revision, "" or the status of a job that cannot be retried]"""
-        _, _, name, now_ms, id_, request_id = command
+        _, _, name, now_ms, id_, request_id, *seen = command
         table = self._table
         revision, queue = table.begin(), table.open(name, now_ms)
         result: Result = [revision, ""]
         if (job := table.find(queue, id_)) is None:
             result = results.NOT_FOUND
         elif not request_id or job[0].retried != request_id:
-            if job[0].status == "failed":
-                table.write(queue, id_, job, job[0].revived(request_id).at(revision))
-            else:
+            if job[0].status != "failed":
                 result = [revision, job[0].status]
+            elif job[0].has_changed(*seen):
+                result = results.JOB_CHANGED
+            else:
+                table.write(queue, id_, job, job[0].revived(request_id).at(revision))
         table.end()
         return result
 
     def cancel(self, command: list[Any]) -> Result:
         """[revision]"""
-        _, _, name, now_ms, id_ = command
+        _, _, name, now_ms, id_, *seen = command
         table = self._table
         revision, queue = table.begin(), table.open(name, now_ms)
+        if any(seen) and (not (job := table.find(queue, id_)) or job[0].has_changed(*seen)):
+            table.end()
+            return results.JOB_CHANGED
         if self._kv.discard(OUTBOX, outbox_key(name, id_)) and table.find(queue, id_) is None:
             # The job passes through the queue, so that those who await it are woken.
             queue.last_us += 1

@@ -6,6 +6,8 @@ const WORST_ROWS = 10;
 
 function agentsView(all, place) {
   if (place.agent) return agentView(all, place.agent);
+  if (place.letters) return [row(link("← All agents", { view: "agents" })), agentLetters(all, place)];
+  const letters = known("failures").value?.agents;
   if (!all.agents) return card("Agents", note("This host is out of service: use another host."));
   const total = field => sum(reportsOf(all), one => one.agents[field]);
   return [
@@ -13,12 +15,21 @@ function agentsView(all, place) {
       Agents: all.agents.total, "In memory": total("in_memory"), "In mailboxes": total("waiting"),
       "Without host": all.agents.unplaced, Failed: all.agents.failed, Moves: total("moves"),
       Restarts: total("restarts"), Deadlocks: total("deadlocks"),
-      "Dead letters": total("dead_letters"),
+      "Dead letters": letters && link(shown(letters), { view: "agents", letters: "all" }),
     }, ["Without host", "Failed", "Restarts", "Deadlocks", "Dead letters"])),
     pair(agentList(all, place), h("div.stack", classesCard(all),
       mailboxesCard(all), turnsCard(all), card("Restarts and deadlocks", troubleList(all)))),
   ];
 }
+
+const agentLetters = (all, { after }) => card(["Dead-lettered messages", remark("newest first")],
+  liveOrLast(paged("dead-letters", { skip: after }), ({ dead_letters: letters, more }) => [
+    table(["When", "Agent", "Method", "Sender", "Error", "ID"], letters.toReversed().map(one =>
+      [time(one.at), agentLink(one.target), one.method, one.sender, foldedText(one.why),
+        one.id ? h("code", one.id) : "not kept"]), "None.", "letters"),
+    pager(more && (+after || 0) + letters.length),
+    note(sentence("To deliver one again: `quorate agent retry ID`."))]),
+  lettersElsewhere(all));
 
 function classesCard({ agents: { classes, walked, total }, hosts }) {
   const cell = (kind, host) => {
@@ -105,7 +116,7 @@ function agentState(where) {
   const entry = Object.assign(known(where), { once: true });
   return [
     h("div", live(where, ({ keys, more }) => [
-      table(["Key", "Value"], (keys.$map ?? Object.entries(keys)).map(
+      table(["Key", "Value"], entriesOf(keys).map(
         ([key, value]) => [key, json(value)]), "No stored state.", "kept"),
       more && note(sentence("More: `quorate agent state`."))])),
     row(h("button", { onclick: () => { entry.due = 0; } }, "Refresh"),
@@ -113,20 +124,20 @@ function agentState(where) {
   ];
 }
 
-function agentOrders(all, { name, host }) {
+function agentOrders(all, { name, host, life }) {
   const others = all.hosts.filter(one =>
     one.id != host && one.agents != null && !one.draining && one.report);
   return [
     others.map(({ id }) => order(`Move to ${id}`, {
-      where: path`agents/${name}/move`, body: { to: id },
+      where: path`agents/${name}/move`, body: { to: id, life },
       question: `Move the agent ${name} to host ${id}?\n\nIts messages are queued during the move.`,
-      done: place => `The agent ${name} is on host ${place.host}.`,
+      done: place => `The agent ${name} was moved to host ${place.host}.`,
     })),
     h("span.end", order("Stop", {
-      where: path`agents/${name}`, method: "DELETE",
+      where: path`agents/${name}` + query({ life: JSON.stringify(life) }), method: "DELETE",
       question: `Stop the agent ${name}?\n\nAgents that have no other owner may stop with it, and its `
         + "state is deleted unless its class keeps it. This cannot be undone.",
-      done: () => `The agent ${name} is stopped.`,
+      done: () => `The agent ${name} was stopped.`,
     })),
   ];
 }

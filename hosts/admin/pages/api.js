@@ -1,7 +1,9 @@
 // API requests. Only visible data is polled, and each path independently: a slow one blocks no
-// other and is polled less often. Every admin action needs confirmation.
+// other and is polled less often. Every admin action needs confirmation, and one that destroys or
+// repeats work names the state that was shown, so that the cluster refuses it after a change.
 
-const PAUSE_MS = 2000, PAUSE_MAX_MS = 10000, READ_S = 4, ORDER_S = 60, GRACE_S = 4;
+const PAUSE_MS = 2000, PAUSE_MAX_MS = 10000, READ_S = 4, ORDER_S = 60, GRACE_S = 4, NOTICE_S = 8;
+const ROLES = ["read", "application", "operate", "admin"];
 const answers = new Map();  // path -> { value, error, at, due, asking, wanted, once }
 const UTF8 = new TextEncoder();
 let locked = false, outcome = null;
@@ -19,16 +21,21 @@ async function ask(where, seconds, more) {
   const answer = await fetch("v1/" + where, { headers, signal, cache: "no-store", ...more })
     .catch(() => null);
   if (answer?.ok) return answer;
-  if (answer?.status == 401 && token == sessionStorage.token) locked = true;
+  // A browser does not send some malformed tokens, and the host cannot parse a request with others.
+  const isMalformed = token && (/\p{Cc}/u.test(token) || where == "overview" && answer?.status == 400);
+  if ((isMalformed || answer?.status == 401) && token == sessionStorage.token) locked = true;
   const problem = await answer?.json().catch(() => null);
   const error = new Error(problem?.detail ?? "The host does not respond.");
-  throw Object.assign(error, { outcome: problem?.outcome ?? "unknown" });
+  throw Object.assign(error, { status: answer?.status, outcome: problem?.outcome ?? "unknown" });
 }
 
 /** Parse JSON, keeping long integers exact if the browser supports that. */
 const parse = text => JSON.parse(text, (key, value, read) =>
   /^-?\d{16,}$/.test(read?.source) && !Number.isSafeInteger(value)
     ? JSON.rawJSON(read.source) : value);
+
+/** A mapping arrives as `$map` if an object could not represent its keys. */
+const entriesOf = mapping => mapping.$map ?? Object.entries(mapping);
 
 /** Return the cache entry of a path. It is refreshed for as long as every render requests it. */
 function known(where) {
@@ -69,27 +76,34 @@ function askWhatIsDue() {
   });
 }
 
-/** A button for an admin action. `done(answer)` returns the success message. */
-function order(label, { id, question, where, method = "POST", body = {}, done }) {
+/**
+ * A button for an admin action that `needs` a role. `done(answer)` returns the success message,
+ * and `later()` the message that replaces it once it is outdated.
+ */
+function order(label, { id, question, where, method = "POST", body = {}, needs = "application", done, later }) {
   async function onclick() {
-    if (!confirm(question)) return;
+    if (!confirm(visible(question))) return;
     tell("active", `${label}: in progress…`);
     try {
       const sent = { method, body: method == "POST" ? JSON.stringify(body) : null };
-      tell("ok", done(await (await ask(where, ORDER_S, sent)).json()));
+      tell("ok", done(await (await ask(where, ORDER_S, sent)).json()), later);
     } catch (error) {
       const open = error.outcome != "not_applied";
       tell("critical", `${label} ${open ? "may or may not have been done; check before you retry"
-        : "failed"}: ${error.message} (You confirmed: “${question}”)`);
+        : [404, 409].includes(error.status) ? "was refused" : "failed"}: ${error.message}\n`
+        + `You confirmed: “${question.split("\n")[0]}”`);
     }
     for (const entry of answers.values()) entry.due = 0;
   }
-  const disabled = known("overview").value.role == "read";
+  const { role } = known("overview").value, disabled = ROLES.indexOf(role) < ROLES.indexOf(needs);
+  const title = disabled && `This needs the role “${needs}”, and the token has the role “${role}”.`;
   return h(method == "DELETE" ? "button.wrong" : "button",
-    { id, onclick, disabled, title: disabled && "This token is read-only." }, label);
+    { id, onclick, disabled, title }, label);
 }
 
-function tell(tone, text) {
-  outcome = text && { tone, text };
+/** Show a notice. A success disappears by itself, and a failure stays until it is closed. */
+function tell(tone, text, later) {
+  const told = outcome = text && { tone, text, later };
+  if (tone == "ok") setTimeout(() => outcome == told && tell(), 1000 * NOTICE_S);
   draw();
 }

@@ -1,21 +1,45 @@
 // Hosts, their links, the Raft group, partitions and events. `all` is the response of /v1/overview.
 
-const FAILURES = { runs: "Failed runs", undos: "Failed undos", jobs: "Dead-lettered jobs",
-  messages: "Dead-lettered messages" };
 const reportsOf = all => all.hosts.map(host => host.report).filter(Boolean);
 const pageOf = ({ admin }) => (admin.startsWith("https://") ? "" : "http://") + admin;
 
 function clusterView(all) {
-  const failed = Object.fromEntries(Object.entries(FAILURES).map(
-    ([kind, title]) => [title, sum(reportsOf(all), one => one.failed?.[kind] ?? 0)]));
   return [
     h("div.hosts", all.hosts.map(host => hostCard(all, host))),
-    card(["Failures", remark("since each host started")], figures(failed, Object.keys(failed))),
+    h("section", { id: "failures" }, h("h2", "Stored failures"),
+      liveOrLast("failures", failureList), lettersElsewhere(all)),
     chartsCard(),
     pair(linksCard(all), groupCard(all)),
     card("Latest events", eventList(all.events, 6), h("p", link("All events", { view: "events" }))),
   ];
 }
+
+function failureList({ runs, undos, agents, ...byName }) {
+  const queues = entriesOf(byName.queues), topics = entriesOf(byName.topics);
+  const total = (number, place) => number === 0 ? 0 : link(shown(number), place);
+  const lettersIn = named => sum(named, ([, letters]) => letters);
+  const links = (items, placeOf) => items.length > 0 && row(folded(items.map(([name, letters]) =>
+    h("div", link(name, placeOf(name)), letters && remark(shown(letters)))), 8, "other"));
+  const named = {
+    "Failed runs": total(runs ?? "many", { view: "runs", state: "failed" }),
+    "Failed undos": undos.length,
+    "Dead-lettered jobs": total(lettersIn(queues), { view: "queues" }),
+    "Dead-lettered messages": total(agents, { view: "agents", letters: "all" }),
+    "Dead letters of topics": lettersIn(topics),
+  };
+  return [figures(named, Object.keys(named)), facts({
+    "Runs to undo": links(undos.map(id => [id]), run => ({ view: "runs", run })),
+    Queues: links(queues, queue => ({ view: "queues", queue })),
+    Topics: links(topics, topic => ({ view: "topics", topic })),
+  })];
+}
+
+/** Some dead letters are only in the memory of one host, which alone can list them. */
+const lettersElsewhere = all => all.hosts
+  .filter(host => host.id != all.host && host.report?.agents.dead_letters > 0)
+  .map(host => h("p", `Host ${host.id} has had ${count(host.report.agents.dead_letters, "more dead letter")} `,
+    "since it started, which only it can list. ", host.admin
+      && h("a", { href: `${pageOf(host)}/${address({ view: "agents", letters: "all" })}` }, "Show them")));
 
 function hostCard(all, host) {
   const { id, report, states } = host, load = report?.load, disk = report?.disk;
@@ -46,21 +70,21 @@ function hostCard(all, host) {
 }
 
 function hostOrders(all, { id, agents, draining, role, states }) {
-  const where = path`hosts/${id}/drain`;
+  const where = path`hosts/${id}/drain`, needs = "operate";
   return [
     agents != null && (draining ? order("Undrain", {
-      where, body: { undo: true }, question: `Let agents be placed on host ${id} again?`,
+      where, needs, body: { undo: true }, question: `Let agents be placed on host ${id} again?`,
       done: () => `Host ${id} accepts agents again.`,
     }) : order("Drain", {
-      where,
-      question: `Drain host ${id}?\n\n${count(agents, "agent")} will move to other hosts, `
+      where, needs,
+      question: `Drain host ${id}?\n\nAll its agents (now ${shown(agents)}) will move to other hosts, `
         + "and none will be placed here until you undrain it.",
       done: ({ moved }) => `Host ${id} is drained: ${count(moved, "agent")} moved.`,
     })),
     role == "voter" && id != all.leader && !states.includes("disk full") && order("Make leader", {
-      where: "leader:transfer", body: { to: id },
-      question: `Transfer the leadership from ${all.leader} to ${id}?\n\nWrites wait for a moment.`,
-      done: ({ leader }) => `Host ${leader} leads.`,
+      where: "leader:transfer", needs, body: { to: id },
+      question: `Transfer the leadership to host ${id}?\n\nWrites wait for a moment.`,
+      done: ({ leader }) => `Host ${leader} became the leader.`,
     }),
   ];
 }

@@ -30,7 +30,15 @@ function storesView(all, { store, after }) {
 
 const paged = (where, fields) => where && where + query({ limit: PAGE_ROWS, ...fields });
 
-function topicsView(all, { after }) {
+const topicLetters = (topic, after) => card(`Dead letters of the topic ${topic}`,
+  liveOrLast(paged(path`topics/${topic}/dead-letters`, { after }), page => [
+    keyedTable(["ID", "When", "Consumer group", "Subject", "Value", "Error"], page.dead_letters,
+      one => one.id, one => [h("code", one.id), time(one.at), one.group, one.subject, json(one.value),
+        foldedText(one.why)], "None.", "letters"),
+    pager(page.after), note(sentence("To deliver one again: `quorate topic retry TOPIC ID`."))]));
+
+function topicsView(all, { topic, after }) {
+  if (topic) return [row(link("← All topics", { view: "topics" })), topicLetters(topic, after)];
   const cells = name => {
     const { value: topic, error } = known(path`topics/${name}`);
     if (error || !topic) return [name, null, null, null, error?.message, null];
@@ -50,7 +58,7 @@ function diskView(all) {
     Object.entries(named).filter(([, size]) => size).map(([name, size]) => [name, bytes(size)]),
     "None.", id);
   const compact = order("Compact", {
-    where: "disk:compact",
+    where: "disk:compact", needs: "operate",
     question: `Compact the files of host ${all.host}?\n\nThe host keeps serving.`,
     done: ({ files }) => `Host ${all.host} compacted ${count(files.length, "file")}.`,
   });

@@ -16,7 +16,7 @@ function heading(level, text) {
 
 const verdict = (level, text, ...more) => h("div.verdict." + level, heading(level, text), more);
 
-/** One line on every view, which expands to the whole summary, the problems and their remedies. */
+/** The summary on every view, which expands to the problems and their remedies. */
 function healthOf({ level, text, problems }) {
   return h("details.verdict." + level,
     h("summary", heading(level, text),
@@ -61,19 +61,19 @@ function draw() {
     row(h("b", "quorate", all && all.cluster != "quorate" && ` · ${all.cluster}`),
       all && h("small", `seen from host ${all.host} at `, time(overview.at),
         all.role == "read" && ", read only")),
-    all && sessionStorage.token && h("button.end", { onclick: () => useToken("") }, "Sign out"));
+    !locked && sessionStorage.token && h("button.end", { onclick: () => useToken("") }, "Sign out"));
   fill("health", locked ? login() : overview.error ? silence(overview)
     : all && !stale ? healthOf(all.health) : verdict("plain", "Contacting the hosts…"));
   fill("views", all && Object.keys(VIEWS).map(view =>
     h("a", { href: address({ view }), "aria-current": view == place.view && "page" },
       capital(view))));
-  fill("outcome", outcome && h("section." + outcome.tone, h("p", outcome.text),
-    h("button.end", { onclick: () => tell() }, "Close")));
   $("view").classList.toggle("stale", stale);
   const isCutOff = all && all.health.problems.some(one => one.kind == "no_quorum");
   fill("view", isCutOff && h("p", { id: "local-copy" }, badge("may be outdated"),
     ` Without a quorum, stored data is shown as host ${all.host} last knew it, or not at all.`),
   all && h("div.stack", { id: "contents" }, VIEWS[place.view](all, place)));
+  fill("outcome", outcome && h("section." + outcome.tone, h("p", outcome.later?.() || outcome.text),
+    h("button.end", { onclick: () => tell() }, "Close")));
   if (document.hidden) document.title = "quorate";  // a hidden tab does not poll
   forgetUnwanted();
   askWhatIsDue();

@@ -14,9 +14,14 @@ function h(name, ...children) {
   for (const [key, value] of Object.entries(attributes))
     if (HANDLERS.includes(key)) node[key] = value;
     else if (value != null && value !== false) setAttribute(node, key, value);
-  node.append(...children.flat(Infinity).filter(one => one || one === 0));
+  node.append(...children.flat(Infinity).filter(one => one || one === 0)
+    .map(one => typeof one == "string" ? visible(one) : one));
   return node;
 }
+
+/** Escape the characters that are invisible or that reorder text, except tabs and line breaks. */
+const visible = text => text.replace(/(?![\t\n]|\r\n)[\p{Cc}\p{Bidi_Control}]/gu,
+  one => "\\u" + one.charCodeAt(0).toString(16).padStart(4, "0"));
 
 function setAttribute(node, name, value) {
   if (name == "style") node.style.cssText = value;  // the CSP forbids the style attribute
@@ -85,10 +90,9 @@ function foldedText(text) {
     h("details.fold", h("summary", "More of the message"), "…" + text.slice(SHORT))];
 }
 
-/** Show an application value. A long one is collapsed. Characters that reorder text are escaped. */
+/** Show an application value. A long one is collapsed. */
 function json(value) {
-  const escaped = one => "\\u" + one.charCodeAt(0).toString(16).padStart(4, "0");
-  const text = JSON.stringify(value ?? null).replace(/\p{Bidi_Control}/gu, escaped);
+  const text = JSON.stringify(value ?? null);
   const SHORT = 160, LONG = 20000;
   if (text.length <= SHORT) return h("code", text);
   return h("details", h("summary", h("code", text.slice(0, SHORT)), h("span.more-follows", "…")),
@@ -115,12 +119,15 @@ const address = ({ view, ...fields }) => `#/${view}${query(fields)}`;
 const link = (text, place) => h("a", { href: address(place) }, text);
 
 function narrow(fields) {
-  history.replaceState(null, "", address({ ...here(), after: "", ...fields }));
+  history.replaceState(null, "", address({ ...here(), ...fields }));
   draw();
 }
 
+/** Change a filter. A cursor is valid only with its filter, so the lists return to their start. */
+const refilter = fields => narrow({ after: "", elections: "", ...fields });
+
 function filter(label, id, choices) {
-  const value = here()[id] ?? "", oninput = event => narrow({ [id]: event.target.value });
+  const value = here()[id] ?? "", oninput = event => refilter({ [id]: event.target.value });
   if (!choices) return h("label", label, h("input", { id, value, oninput, type: "search" }));
   return h("label", label, h("select", { id, oninput }, [...new Set(["", ...choices, value])].map(
     one => h("option", { value: one, selected: one == value }, one || "any"))));

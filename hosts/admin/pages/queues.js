@@ -78,9 +78,9 @@ function errorsOf({ errors }) {
 
 const enqueuedAt = ({ enqueued }) => enqueued ? time(enqueued) : null;
 
-const retryJob = (queue, { id }) => order("Retry", {
-  where: path`queues/${queue}/jobs/${id}/retry`, question: `Retry the job ${id}?`,
-  done: () => `The job ${id} is requeued.`,
+const retryJob = (queue, { id, revision }) => order("Retry", {
+  where: path`queues/${queue}/jobs/${id}/retry`, body: { revision }, question: `Retry the job ${id}?`,
+  done: () => `The job ${id} was requeued.`,
 });
 
 function dangerous(button) {
@@ -88,23 +88,26 @@ function dangerous(button) {
   return button;
 }
 
-function deadLettersOf({ name, failed }, after) {
+function deadLettersOf({ name, failed, revision }, after) {
   const jobs = path`queues/${name}/jobs`;
-  const remove = ({ id }) => dangerous(order("Delete", {
-    where: path`queues/${name}/jobs/${id}/cancel`, done: () => `The job ${id} is deleted.`,
-    question: `Delete the job ${id}? This cannot be undone.`,
+  const remove = ({ id, revision }) => dangerous(order("Delete", {
+    where: path`queues/${name}/jobs/${id}/cancel`, body: { revision },
+    question: `Delete the job ${id}? This cannot be undone.`, done: () => `The job ${id} was deleted.`,
   }));
+  const part = (verb, number) => number == failed ? `${verb} ${count(number, "job")}.`
+    : `${verb} ${shown(number)} of ${count(failed, "job")}. The rest had been retried or deleted meanwhile.`;
   const none = "None. A job appears here with its error when its last attempt has failed.";
   return h("section", { id: "dead-letters" },
     row(h("h2", "Dead letters", failed > 0 && remark(shown(failed))), failed > 0 && h("div.row.end",
       order("Retry all", {
-        where: jobs + ":retry", question: `Retry ${count(failed, "dead letter")} of ${name}?`,
-        done: ({ retried }) => `Requeued ${count(retried, "job")}.`,
+        where: jobs && jobs + ":retry", body: { revision },
+        question: `Retry ${count(failed, "dead letter")} of ${name}?`,
+        done: ({ retried }) => part("Requeued", retried),
       }),
       dangerous(order("Delete all", {
-        where: jobs + ":purge", body: { status: "failed" },
+        where: jobs && jobs + ":purge", body: { status: "failed", revision },
         question: `Delete ${count(failed, "dead letter")} of ${name}? This cannot be undone.`,
-        done: ({ deleted }) => `Deleted ${count(deleted, "job")}.`,
+        done: ({ deleted }) => part("Deleted", deleted),
       })))),
     !failed ? note(none) : liveOrLast(paged(jobs, { status: "failed", after, times: "true", limit: SHOWN_JOBS }), page => [
       keyedTable(["Job", "Enqueued", "Value", "Attempts", "Error", ""], page.jobs, job => job.id, job => [

@@ -21,7 +21,7 @@ function localMinute(text) {
 /** The URL has the time in UTC, so that a link means the same period in every time zone. */
 const timeFilter = (label, id) => h("label", label, h("input", { id, type: "datetime-local",
   value: localMinute(here()[id]),
-  oninput: ({ target }) => narrow({ [id]: new Date(target.value).toJSON() ?? target.value }) }));
+  oninput: ({ target }) => refilter({ [id]: new Date(target.value).toJSON() ?? target.value }) }));
 
 /**
  * Like `live`, but keep what is shown while another request loads (if it `fits`) or a refresh
@@ -42,7 +42,7 @@ function runsView(all, place) {
   const chosen = { agent, ...startedIn(place, all.at) }, counted = "run-counts" + query(chosen);
   const sort = /too many/.test(known(counted).error?.message) ? "id" : "newest";
   const statusButton = (status, number) => h("button." + toneOf(status), {
-    "aria-pressed": String(status == state), onclick: () => narrow({ state: status == state ? "" : status }),
+    "aria-pressed": String(status == state), onclick: () => refilter({ state: status == state ? "" : status }),
   }, number ? h("b", shown(number)) : "0", " ", status);
   const why = ({ status, suspended, error, error_type, last_error }) => {
     const text = suspended ?? last_error

@@ -33,9 +33,15 @@ function runPanel(place) {
 
 function oneRun(run) {
   const again = ["failed", "cancelled"].includes(run.status);
-  const retry = { where: path`runs/${run.id}/retry`, done: () => `The run ${run.id} is being retried.` };
+  const { etag } = run, later = () => {
+    const now = lastAnswers.run;
+    return now?.id == run.id && now.etag != etag && ended(now) && `The run ${run.id} has ended: ${now.status}.`;
+  };
+  const retry = { where: path`runs/${run.id}/retry`, body: { etag }, later,
+    done: () => `The run ${run.id} was retried.` };
+  const cancel = { where: path`runs/${run.id}/cancel`, body: { etag }, later };
   const retryFrom = ({ kind, name, ended }) => again && kind == "step" && ended && row(order(
-    "Retry from here", { ...retry, body: { step: name }, question: `Rerun ${name} and all later steps of ${run.id}?` }));
+    "Retry from here", { ...retry, body: { etag, step: name }, question: `Rerun ${name} and all later steps of ${run.id}?` }));
   const each = (items, show) => items.length > 0 && items.map(item => h("div", show(item)));
   const took = (ended(run) ? run.changed : run.now) - run.started;
   return [
@@ -63,16 +69,16 @@ function oneRun(run) {
     timeline(run, retryFrom),
     row(
       again && run.not_undone?.length > 0 && order("Retry the undo", {
-        id: "undo", where: path`runs/${run.id}/cancel`,
+        ...cancel, id: "undo",
         question: `Retry the undo of ${run.not_undone.join(", ")}?`,
-        done: () => `The failed undos of the run ${run.id} are being retried.`,
+        done: () => `The failed undos of the run ${run.id} were started again.`,
       }),
       again ? order("Retry",
         { ...retry, id: "retry", question: `Retry the steps of ${run.id} that failed or were undone?` })
         : run.status != "done" && order("Cancel", {
-          id: "cancel", where: path`runs/${run.id}/cancel`,
+          ...cancel, id: "cancel",
           question: `Cancel the run ${run.id} and undo its steps?`,
-          done: body => `The run ${run.id} ${body.already_ended ? "has already ended" : "is being cancelled"}.`,
+          done: () => `The run ${run.id} was told to stop and undo its steps.`,
         })),
   ];
 }

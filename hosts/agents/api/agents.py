@@ -551,7 +551,9 @@ class Agents(PublicApi):
 
         return await once.again(attempt, timeout=timeout, request_id=request, retry=retry)
 
-    async def _stop(self, name: str, reason: str, left_s: float, request: str | None) -> bool:
+    async def _stop(
+        self, name: str, reason: str, left_s: float, request: str | None, life: int = 0
+    ) -> bool:
         until = self._now() + left_s
         await self._calls.guaranteed.release_before_stop(name, until)
         record = self._directory.lookup(check_name(name))
@@ -561,7 +563,7 @@ class Agents(PublicApi):
         left_s = max(0.0, until - self._now())
         once = None if request is None else (f"agent\0{name}\0stop", request, None)
         died = await self._bindings.stop(
-            name, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
+            name, life=life, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
         )
         present = self._directory.lookup(name)
         if present is not None and record is not None and present.life == record.life:

@@ -117,11 +117,13 @@ class MigrationSource:
         timeout: float | None = None,
         *,
         interrupts: bool = True,
+        life: int = 0,
     ) -> Location:
         """Move an agent from any host to the host `to`, and return its new location.
 
         See `Agents.move` for the errors. With `interrupts`, the steps, streams and shared turns
-        that outlast their share of the timeout are ended. Otherwise the agent stays.
+        that outlast their share of the timeout are ended. Otherwise the agent stays. With `life`,
+        another incarnation raises `Refused`.
         """
         if strategy is not None and strategy not in CHOICES["migration"]:
             raise UsageError(f"strategy={strategy!r}: use one of {', '.join(CHOICES['migration'])}")
@@ -129,12 +131,14 @@ class MigrationSource:
         is_fresh = False
         while True:
             record = self.parts.directory.lookup(name)
-            if not is_fresh and (record is None or record.host == to):  # possibly a stale copy
+            if not is_fresh and (life or record is None or record.host == to):  # it may be stale
                 is_fresh = True
                 await self._group.read_point("linearizable", max(0.0, until - self._now()))
                 record = self.parts.directory.lookup(name)
             if record is None:
                 raise AgentNotFound(f"agent {name!r} does not exist")
+            if life not in (0, record.life):
+                raise Refused(f"agent {name!r} was stopped and started again; nothing was done")
             await self._find_host(record, to, until)
             if record.host == to and self.parts.directory.runs(record):
                 return Location(to, record.epoch, "active")
@@ -152,8 +156,8 @@ class MigrationSource:
                 await self.parts.directory.wait(name, min(until, self._now() + 0.2))
                 continue
             order = [name, to, strategy, int(left_s * 1000)]
-            if not interrupts:
-                order.append(interrupts)
+            if life or not interrupts:
+                order += [interrupts, life] if life else [interrupts]
             answer: Any = await self._group.requests.ask(record.host, MOVE, order, left_s)
             if answer is not None:
                 return Location(str(answer[0]), int(answer[1]), "active")
@@ -176,16 +180,19 @@ class MigrationSource:
         return task
 
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
-        name, to, strategy, left_ms, *interrupts = args
+        name, to, strategy, left_ms, *options = args
+        interrupts, life = options + [True, 0][len(options) :]
         until = self._now() + int(left_ms) / 1000
 
         async def work() -> Any:
             record = self.parts.directory.lookup(str(name))
-            if record is None or not self.parts.lease.covers(record):
+            if (
+                record is None
+                or life not in (0, record.life)
+                or not self.parts.lease.covers(record)
+            ):
                 return None
-            place = await self._from_here(
-                record, str(to), strategy, until, interrupts=interrupts != [False]
-            )
+            place = await self._from_here(record, str(to), strategy, until, interrupts=interrupts)
             return place and [place.host, place.epoch]
 
         self._spawn(answer(work(), reply))

@@ -100,6 +100,7 @@ async def timeline_of(
         "unreceived": _unreceived(group, id_, rows),
         "cancelled_children": timeline.cancelled_children,
         "generation": run.generation,
+        "etag": run.etag,
         "host": host,
         "now": timeline.wall(group.time.now_ms()),
         "total": len(names),
