@@ -175,10 +175,11 @@ class Body:
     async def _main(self, agent: object, around: AbstractContextManager[None]) -> None:
         last_step.set("")
         current_voice.set(None)
-        current_run.set(self)
         on_claim.set(self._on_claim)
         try:
+            current_run.set(None)  # or the waits of the check would count as the body's
             check_asyncio()
+            current_run.set(self)
             method, args, kwargs = self._bind(self._load(self._run.body))
         except Exception as error:
             self.sequencer.end(Outcome(error=error, mismatch=text_of(error)))

@@ -50,3 +50,21 @@ async def test_a_new_run_fails_with_the_reason(monkeypatch):
     async with one_on_b(Plain) as (_, agent):
         with pytest.raises(quorate.UsageError, match=r"implementation of asyncio\.wait:"):
             await agent.answer()
+
+
+class Stepping(quorate.Agent):
+    @quorate.durable
+    async def answer(self):
+        await asyncio.wait_for(quorate.step("one", asyncio.sleep, 0), 60)
+        return await quorate.receive("answer")
+
+
+async def test_the_check_passes_if_the_first_body_of_a_process_is_a_replay():
+    async with one_on_b(Stepping) as (cluster, agent):
+        a = cluster.hosts["a"]
+        run = await a.runs.start(agent.answer())
+        await anext(run.watch())
+        check_asyncio.cache_clear()
+        await a.agents.move("one", "c")
+        await run.send("answer", 42)
+        assert await run == 42
