@@ -236,7 +236,8 @@ def _plain(value: object, depth_max: int) -> object:
         raise
     except (TypeError, ValueError) as error:
         raise UsageError(f"the value cannot be stored or sent: {error}") from error
-    check_value(made, depth_max)
+    if not fits(made, depth_max):
+        check_value(made, depth_max)
     return made
 
 

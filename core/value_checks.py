@@ -54,6 +54,7 @@ _LEVELS: Final[dict[type, int]] = {
 _KEYS: Final = SCALARS | {int, date, UUID}
 """Distinct keys of these types are still distinct after decoding."""
 _BUILT_IN: Final = (str, bytes, int, float, list, tuple, dict, date, Decimal, UUID)
+_UNDECLARED: Final = frozenset((*_LEVELS, int, list, tuple, dict))
 _STRINGS: Final = (str, bytes, bytearray)
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 _PLAIN_INT_BITS: Final = 64
@@ -229,9 +230,11 @@ def _all_parts(item: Any, budget: SizeBudget) -> Collection[object]:
         return [*keys, *mapping.values()] if keys else mapping.values()
     if isinstance(item, _COLLECTIONS):
         return cast("Collection[object]", item)
-    if is_model(type(cast(object, item))):
+    kind: Any = type(cast(object, item))
+    if is_model(kind):  # cached properties and excluded fields are not stored
+        names = [name for name, field in kind.model_fields.items() if not field.exclude]
         extra: dict[str, object] = item.model_extra or {}
-        return [*cast("dict[str, object]", vars(item)).values(), *extra.values()]
+        return [*map(item.__dict__.get, names), *extra.values()]
     return [part for _, part in parts_of(item) or ()]
 
 
@@ -271,6 +274,8 @@ def parts_of(item: object) -> list[tuple[str, object]] | None:
 
     `core/typed` converts such values to plain ones.
     """
+    if type(item) in _UNDECLARED:
+        return None
     if isinstance(item, Enum):
         return [(".value", item.value)]
     if isinstance(item, set | frozenset):

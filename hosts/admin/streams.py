@@ -312,9 +312,10 @@ async def _key_events(
             change = Change(event.key, revision, version=event.version)
             if event.kind != "delete":
                 change.value = event.value
-            yield encode_event(event.kind, to_json(plain(change)), f"{revision}.{position}")
-            del change
-        del event  # An idle watch must not keep a large value.
+            data = encode_event(event.kind, to_json(plain(change)), f"{revision}.{position}")
+            del event, change  # Neither a slow nor an idle watch may keep a large value.
+            yield data
+            del data
 
 
 # --------------------------------------------------------------------------------------------------

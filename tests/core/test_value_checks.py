@@ -6,17 +6,19 @@ import datetime as dt
 from collections import Counter, OrderedDict, defaultdict
 from decimal import Decimal
 from enum import IntEnum, IntFlag, StrEnum
+from functools import cached_property
 from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import cbor2
+import pydantic
 import pytest
 from hypothesis import given, settings
 
 from quorate.core import codec
 from quorate.core.errors import Unreadable, UsageError
-from quorate.core.value_checks import VALUE_DEPTH_MAX
+from quorate.core.value_checks import VALUE_DEPTH_MAX, check_size
 from tests.amounts import amount
 from tests.core.any_value import VALUES, comparable, nested
 
@@ -198,3 +200,14 @@ def test_of_a_record_only_the_part_is_lost_that_cannot_be_read(bad: bytes) -> No
         assert lost.data == bad
     assert isinstance(codec.show_parts(bad[:1], "all of it"), Unreadable)
     assert isinstance(codec.show_parts(b"", "all of it"), Unreadable)
+
+
+def test_a_cached_property_of_a_model_does_not_count_towards_its_size():
+    class Node(pydantic.BaseModel):
+        name: str
+
+        @cached_property
+        def root(self):
+            return self
+
+    check_size(Node(name="a").root)
