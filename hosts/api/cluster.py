@@ -209,8 +209,7 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
 async def overview(call: Call, request: Empty) -> Object:
     """Get a summary of all hosts.
 
-    This is the dashboard's data: health, host reports, links, agent counts and events. Its fields
-    are not stable.
+    It has the health, links, agent counts and events. The fields are not stable.
     """
     from quorate.hosts.health.diagnosis import overview_of
 
@@ -225,6 +224,7 @@ async def overview(call: Call, request: Empty) -> Object:
 class Failures(Struct):
     runs: Annotated[int | None, "Null if there are too many runs to count"]
     undos: Annotated[list[str], "The IDs of the runs whose undo has failed"]
+    undos_more: Annotated[bool, "Older runs were not examined"]
     queues: Annotated[dict[str, int], "The number of dead letters in each queue that has any"]
     topics: Annotated[dict[str, int], "The same for topics"]
     agents: Annotated[int, "The number of dead letters that `agents.dead_letters` lists"]
@@ -265,7 +265,7 @@ class History(Struct):
     response=History,
 )
 async def history(call: Call, request: Empty) -> dict[str, Any]:
-    """Get the activity of all hosts in the last 15 minutes, for the dashboard's charts.
+    """Get the activity of all hosts in the last 15 minutes.
 
     `missing` names the hosts that did not answer. The fields are not stable.
     """

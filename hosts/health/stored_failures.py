@@ -22,8 +22,11 @@ SLICE_ROWS: Final = 100
 async def stored_failures(host: Host, timeout_s: float) -> dict[str, Any]:
     """Return the fields of `api.cluster.Failures`. Raises `Unavailable`."""
     runs, undos, topics = None, list[str](), Counter[str]()
+    are_all_examined = False
     with suppress(LimitExceeded):
-        runs = (await host.runs.count(timeout=timeout_s))["failed"]
+        counts = await host.runs.count(timeout=timeout_s)
+        runs = counts["failed"]
+        are_all_examined = max(runs, counts["cancelled"]) <= EXAMINED_RUNS_MAX
         for status in ("failed", "cancelled"):
             page = await read_page(
                 host.runs, status=status, order="newest", limit=EXAMINED_RUNS_MAX
@@ -40,6 +43,7 @@ async def stored_failures(host: Host, timeout_s: float) -> dict[str, Any]:
     return {
         "runs": runs,
         "undos": undos,
+        "undos_more": not are_all_examined,
         "queues": {name: queue["failed"] for name, queue in queues.items() if queue["failed"]},
         "topics": dict(topics),
         "agents": len(await host.runtime.agents.parts.read_dead_letters(None)),

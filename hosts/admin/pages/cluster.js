@@ -14,7 +14,7 @@ function clusterView(all) {
   ];
 }
 
-function failureList({ runs, undos, agents, ...byName }) {
+function failureList({ runs, undos, undos_more, agents, ...byName }) {
   const queues = entriesOf(byName.queues), topics = entriesOf(byName.topics);
   const total = (number, place) => number === 0 ? 0 : link(shown(number), place);
   const lettersIn = named => sum(named, ([, letters]) => letters);
@@ -22,7 +22,7 @@ function failureList({ runs, undos, agents, ...byName }) {
     h("div", link(name, placeOf(name)), letters && remark(shown(letters)))), 8, "other"));
   const named = {
     "Failed runs": total(runs ?? "many", { view: "runs", state: "failed" }),
-    "Failed undos": undos.length,
+    [undos_more ? "Failed undos of recent runs" : "Failed undos"]: undos.length,
     "Dead-lettered jobs": total(lettersIn(queues), { view: "queues" }),
     "Dead-lettered messages": total(agents, { view: "agents", letters: "all" }),
     "Dead letters of topics": lettersIn(topics),
