@@ -10,6 +10,7 @@ from typing import Any
 from quorate.chaos.mutants.mutant import (
     TELLERS,
     LiveTest,
+    do_nothing,
     live_only,
     mutant,
 )
@@ -114,11 +115,6 @@ class EarlyReply(shared_commit.SharedCommit):
     def hold(self, turn: Any, ok: bool, value: object) -> None:
         super().hold(turn, ok, value)
         turn.message.end(ok, value)
-
-
-def never_hold(*_: object) -> bool:
-    """A turn's messages are sent before the earlier turns are committed."""
-    return False
 
 
 # --- leases ---------------------------------------------------------------------------------------
@@ -338,7 +334,8 @@ MUTANTS = (
         world={"lasting": 0.1},
     ),
     _mutant("reply-before-commit", (shared_commit, "SharedCommit", EarlyReply), world=SHARING),
-    _mutant("tell-escapes-lost-turn", (Calls, "_hold", never_hold), world=SHARING),
+    # A turn's messages are sent before the earlier turns are committed.
+    _mutant("tell-escapes-lost-turn", (Calls, "_hold", do_nothing), world=SHARING),
     _mutant("old-cache-served", (components, "Directory", StaleDirectory)),
     _mutant(
         "loser-erases-winner",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from quorate.chaos.mutants.mutant import Mutant
+from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual import backups
 from quorate.consistency.replica.identity import ActorSelector
@@ -51,16 +51,8 @@ def resumes_at_once(actor_selector: Any, head: int, logged: int) -> None:
     actor_selector.writer.begin(actor_selector.identity.actor, head, logged)
 
 
-def ignores_peers(*_: object) -> None:
-    """It does not notice later either."""
-
-
 def _mutant(name: str, disaster: str, *changes: Change, **world: Any) -> Mutant:
     return Mutant(name, "disasters", changes, {"disasters": (disaster,), "history": (), **world})
-
-
-def _never(_: object) -> bool:
-    return False
 
 
 MUTANTS = (
@@ -68,7 +60,7 @@ MUTANTS = (
         "old-group-id-after-recovery",
         "recover",
         (backups, "go_alone", keeps_the_old_log),
-        (Leadership, "_find_recovery", _never),
+        (Leadership, "_find_recovery", do_nothing),
         history=("member change",),
     ),
     _mutant("recovery-drops-log-tail", "recover", (backups, "plan_for", drops_the_tail)),
@@ -80,6 +72,6 @@ MUTANTS = (
         "actor-reused-after-rollback",
         "rollback of stores",
         (ActorSelector, "begin", resumes_at_once),
-        (ActorSelector, "on_hello", ignores_peers),
+        (ActorSelector, "on_hello", do_nothing),
     ),
 )

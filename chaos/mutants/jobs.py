@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from quorate.chaos.mutants.mutant import Mutant, mutant
+from quorate.chaos.mutants.mutant import Mutant, do_nothing, mutant
 from quorate.core.errors import Unavailable
 from quorate.core.machine import machine
 from quorate.core.machine.jobs import jobs as machine_jobs
@@ -84,14 +84,6 @@ class UnconfirmedBulkPuts(Jobs):
         return len(jobs), []
 
 
-def holds_no_key(queue: job_queue.Queue, id_: bytes, old: JobRow, new: JobRow | None) -> None:
-    """The later jobs of a key start while an earlier one waits for its retry."""
-
-
-def finds_no_turn(delivery: str | None, jobs: object) -> None:
-    """A job is enqueued at once instead of with its turn's commit."""
-
-
 _mutant = partial(mutant, "jobs")
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -100,8 +92,10 @@ MUTANTS: tuple[Mutant, ...] = (
     _mutant("job-acknowledged-unsure", (runtime, "Jobs", UnconfirmedPuts)),
     _mutant("take-never-runs-out", (maintenance, "TakeExpiry", DisabledExpiry)),
     _mutant("job-key-limit-exceeded", (machine, "JobApplier", OffByOneKeyLimit)),
-    _mutant("job-overtakes-retry", (job_queue.Queue, "update_holder", holds_no_key)),
+    # The later jobs of a key start while an earlier one waits for its retry.
+    _mutant("job-overtakes-retry", (job_queue.Queue, "update_holder", do_nothing)),
     _mutant("job-deadline-dropped", (runtime, "Jobs", JobsWithoutDeadline)),
     _mutant("jobs-acknowledged-unsure", (runtime, "Jobs", UnconfirmedBulkPuts)),
-    _mutant("job-leaves-before-commit", (queue, "committing_turn", finds_no_turn)),
+    # A job is enqueued at once instead of with its turn's commit.
+    _mutant("job-leaves-before-commit", (queue, "committing_turn", do_nothing)),
 )

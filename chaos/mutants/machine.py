@@ -13,6 +13,7 @@ from quorate.chaos.mutants.mutant import (
     COUNTING,
     LOST_WRITE,
     STALE,
+    always,
     live_only,
 )
 from quorate.core.machine import machine, ops, txn
@@ -59,11 +60,6 @@ class UnconditionalSwap(KvSpace):
 
     def compare_and_set(self, command: list[Any]) -> Result:
         return self.put(command[:6])
-
-
-def always_holds(*comparison: object, in_txn: bool = False) -> bool:
-    """Treat every comparison as true."""
-    return True
 
 
 class HalfTransactions(Transactions):
@@ -160,7 +156,8 @@ MUTANTS = (
     ),
     live_only(
         "transactions-do-not-compare",
-        (txn, "holds", always_holds),
+        # Treat every comparison as true.
+        (txn, "holds", always),
         bug="a transaction ignores its comparisons and takes its first branch",
         workload="append",
         finds=("lost-element", "lost-append", "G", "incompatible-order"),

@@ -99,5 +99,10 @@ def live_only(
     return Mutant(name, NO_SUBJECT, changes, live=test)
 
 
+def always(*_: object, **_options: object) -> bool:
+    """Replace a test that the bug makes true."""
+    return True
+
+
 def do_nothing(*_: object, **_options: object) -> None:
     """Replace an action that the bug skips, or a test that it makes false."""

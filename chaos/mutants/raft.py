@@ -16,12 +16,14 @@ from typing import Any
 from quorate.chaos.mutants.mutant import (
     LOST_WRITE,
     STALE,
+    always,
+    do_nothing,
     live_only,
     mutant,
 )
 from quorate.chaos.patches import Change
 from quorate.core.group import submitter
-from quorate.core.group.pending import Batch, Ended, Pending
+from quorate.core.group.pending import Batch, Ended
 from quorate.core.group.proposer import Proposer
 from quorate.core.raft import compaction, driver, node
 from quorate.core.raft.driver import OnReadPoint, RaftDriver
@@ -220,11 +222,6 @@ class UnsyncedLeader(Leadership):
         self._commit_up_to(committed_by(matches))
 
 
-def any_folder_counts(_: Configuration, host_id: str, folder: str) -> bool:
-    """F1: a host with a member's ID counts as that member, even if it has lost its disk."""
-    return True
-
-
 class LocalReads(RaftDriver):
     """Every host answers reads from what it has applied."""
 
@@ -301,10 +298,6 @@ class SilentProposer(Proposer):
         return []
 
 
-def never_end(_: object, pending: Pending, now: float) -> None:
-    """S9: see `SilentProposer`."""
-
-
 class BlindlyRetryingProposer(Proposer):
     """S9: a retry is a new command: there are no sessions."""
 
@@ -375,13 +368,14 @@ MUTANTS = (
     _mutant("L1", with_part(UnsyncedLeader), world={"kinds": ("slow_disk",)}),
     _mutant(
         "F1",
-        (Configuration, "names", any_folder_counts),
+        # F1: a host with a member's ID counts as that member, even if it has lost its disk.
+        (Configuration, "names", always),
         world={"kinds": ("wipe", "isolate_leader"), "all_kinds": True, "per_s": 2.0, "hosts": 3},
     ),
     _mutant(
         "S9",
         (submitter, "Proposer", SilentProposer),
-        (submitter.Submitter, "on_deadline", never_end),
+        (submitter.Submitter, "on_deadline", do_nothing),
     ),
     _mutant("S9-retries", (submitter, "Proposer", BlindlyRetryingProposer)),
     live_only(

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorate.chaos.mutants.mutant import REMOVING, LiveTest, do_nothing, live_only, mutant
+from quorate.chaos.mutants.mutant import REMOVING, LiveTest, always, do_nothing, live_only, mutant
 from quorate.chaos.mutants.raft import LATE_S
 from quorate.consistency.crdt.counters import PnCounter
 from quorate.consistency.merkle.exchange import Exchange
@@ -41,11 +41,6 @@ FAR_POSITION = 1 << 62
 
 
 # --- sessions and bounds --------------------------------------------------------------------------
-
-
-def covers_anything(replica: StoreReplica, vector: Vector) -> bool:
-    """After a failover a session reads whatever the next host has."""
-    return True
 
 
 read_there = StoreRpc.read
@@ -140,11 +135,6 @@ def last_part_only(assembler: UpdateAssembler, actor: int) -> list[bytes]:
     return []
 
 
-def vouches_for_itself(actor_selector: ActorSelector) -> bool:
-    """A restarted host resumes its actor without asking the other members."""
-    return True
-
-
 def unmarked(replica: StoreReplica, **options: Any) -> None:
     """A host on an older copy of its folder reuses sequence numbers."""
     options["mark"] = ""
@@ -216,10 +206,6 @@ def cuts_without_the_absent(collector: Any) -> Vector:
     if ring is None or ring.before is not None or host not in ring.hosts:
         return {}
     return collector.progress.stable(host, ring.hosts, ring.epoch)
-
-
-def adopts_nothing(merger: StateMerger, cut: Vector) -> None:
-    """See `cuts_early`."""
 
 
 def joins_without_context(
@@ -304,10 +290,6 @@ SHORT_LOGS = partial(ReplicaConfig, flush_s=0.5, retained_records_max=4)
 """Forces a returning host to compare whole states."""
 
 
-def accept_deleted(*_: object) -> None:
-    return None
-
-
 def only_if_leading(catalog: Any, refresh: Any = Catalog.refresh_deletions) -> list[str]:
     return refresh(catalog) if catalog._group.leads else []
 
@@ -316,10 +298,11 @@ _mutant = partial(mutant, "stores")
 
 MUTANTS = (
     _mutant("store-deleted-only-on-leader", (Catalog, "refresh_deletions", only_if_leading)),
-    _mutant("write-to-deleted-store", (Catalog, "refuse_deleted", accept_deleted)),
+    _mutant("write-to-deleted-store", (Catalog, "refuse_deleted", do_nothing)),
     _mutant(
         "no-read-your-writes",
-        (StoreReplica, "covers", covers_anything),
+        # After a failover a session reads whatever the next host has.
+        (StoreReplica, "covers", always),
         live=LiveTest(
             "a host answers session reads locally, ignoring the session token",
             "sessions",
@@ -364,9 +347,7 @@ MUTANTS = (
         (StoreReplica, "part", first_part_only),
         world={"texts": 2, **LOST_DISKS},
     ),
-    _mutant(
-        "collected-early", (Collector, "cut", cuts_early), (StateMerger, "adopt", adopts_nothing)
-    ),
+    _mutant("collected-early", (Collector, "cut", cuts_early), (StateMerger, "adopt", do_nothing)),
     mutant("partitions", "absent-member-ignored", (Collector, "cut", cuts_without_the_absent)),
     _mutant(
         "context-dropped",
@@ -377,7 +358,8 @@ MUTANTS = (
     _mutant(
         "copy-keeps-its-name",
         (ReplicaComponents, "__init__", unmarked),
-        (ActorSelector, "_all_vouched", vouches_for_itself),
+        # A restarted host resumes its actor without asking the other members.
+        (ActorSelector, "_all_vouched", always),
         world={**LOST_DISKS, "kinds": ("put_back", "isolate"), "per_s": 2.5, "calls_per_s": 8.0},
     ),
     mutant("mixed", "ownership-union", (StoreParts, "__init__", ready_under_any_count)),

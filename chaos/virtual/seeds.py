@@ -60,32 +60,25 @@ class BatchOptions:
     def options(self, seed: int) -> Options:
         """Return the options of the run for `seed`."""
         subject = self.subject(seed)
-        more: dict[str, Any] = {"seconds": self.seconds}
+        more: dict[str, Any] = {"seconds": self.seconds, "hosts": self.hosts}
         if self.plant is not None:
             more |= MUTANTS[self.plant].world
         if subject == MIXED:
-            configuration = draw_configuration(seed, self.hosts, self.features)
+            configuration = draw_configuration(seed, more.pop("hosts"), self.features)
             options = draw_options(seed, configuration, **more)
         elif subject == attempts.ATTEMPTS:
-            more.setdefault("hosts", self.hosts)
             options = attempts.draw_options(seed, **more)
         elif subject == liveness.LIVENESS:
-            more.setdefault("hosts", self.hosts)
             options = liveness.draw_options(seed, **more)
         elif subject == overload.OVERLOAD:
             del more["seconds"]  # the seed draws the length of the burst
-            options = overload.draw_options(seed, hosts=self.hosts, **more)
+            options = overload.draw_options(seed, **more)
         elif subject == routine.ROUTINE:
             options = routine.draw_options(seed, hosts=self.hosts)
         else:
-            kinds = subject_of(subject).kinds
-            hosts = self.hosts
-            if hosts is None and subject == "levels":
-                hosts = (3, 5, 1, 3, 5)[seed % 5]
-            if hosts is not None:
-                more = {"hosts": hosts} | more
-                kinds = possible(kinds, hosts)
-            more.setdefault("kinds", kinds)
+            if subject == "levels":
+                more["hosts"] = more["hosts"] or (3, 5, 1, 3, 5)[seed % 5]
+            more.setdefault("kinds", possible(subject_of(subject).kinds, more["hosts"] or 3))
             options = draw(seed, (subject, ORDER) if subject == "agents" else (subject,), **more)
         if partitions.PARTITIONS in options.subjects:
             options = partitions.extended(options)

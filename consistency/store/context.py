@@ -145,6 +145,7 @@ class StoreContext(ReplicaHooks):
         """Whether a host that has its keys can answer for this one during a refill."""
         self.unheard: Callable[[int, int], frozenset[str]] = _all_heard
         """The members that were unreachable when a shard moved here. Their data may be missing."""
+        self.has_orphans: Callable[[], bool] = lambda: False
         self.orphaned_by: Callable[[int, int], frozenset[str]] = _all_heard
         """The unreachable members that have the only copies of a shard's data."""
         self.created_at: dict[str, Callable[[str], int]] = {}
@@ -280,10 +281,11 @@ class StoreContext(ReplicaHooks):
     def lacks_keys(self) -> bool:
         """Return whether this host must not answer from its replica before its refill has ended.
 
-        A copy that is cut off is no worse than any other replica in a minority.
+        A copy that is cut off is no worse than any other replica in a minority, if it has the
+        group's state.
         """
         refill = self.replica.refill
-        return bool(refill) and not (refill == COPY and self.context.cut_off())
+        return bool(refill) and (refill != COPY or self.group.is_new or not self.context.cut_off())
 
     def refill_error(self) -> StaleReplica:
         """Return the refusal of a call that needs the keys which this host lacks."""
@@ -323,10 +325,11 @@ class StoreContext(ReplicaHooks):
         if self.placement is None:
             return self.me
         now = self.placement.owners(partition, replicas)
-        then = self.placement.former(partition, replicas)
+        is_stable = self.placement.ring.before is None
+        then = now if is_stable else self.placement.former(partition, replicas)
         if self.lacks_keys():
             then = tuple(host for host in then if host != self.host_id) or then
-        if self.placement.ring.before is None:
+        if is_stable:
             return then
         homes = tuple(host for host in now if host in then) or then
         if self.host_id in now and self.host_id not in homes and self.ready(partition, replicas):

@@ -145,7 +145,7 @@ class Keyspace:
     def absent_holders(self, key: str) -> list[str]:
         """Return the unreachable members that may have the only copies of a key."""
         plane = self.plane
-        if self.whole or plane.placement is None:
+        if self.whole or not plane.has_orphans() or plane.placement is None:
             return []
         partition = plane.replica.partition_of(self.name, key)
         hosts = plane.orphaned_by(partition, self.definition.replicas)

@@ -155,6 +155,8 @@ class BackupHandler:
         """
         host, replica, plane = self._host, self._stores.parts.replica, self._stores.parts.plane
         began = host.clock.monotonic()
+        if not await plane.notification.until(lambda: not replica.refill, began + seconds):
+            raise plane.refill_error()
 
         def have_all() -> bool:
             others = [peer for peer in replica.others() if host.mesh.is_up(peer)]

@@ -116,6 +116,8 @@ class StoreParts:
         self.plane.ready = self.rebalancer.ready
         self.plane.can_forward = self.rebalancer.acquisition.has_intact_peer
         self.plane.unheard = self.rebalancer.unheard
+        absent = self.rebalancer.acquisition.absent
+        self.plane.has_orphans = lambda: bool(absent.orphans)
         self.plane.orphaned_by = self.rebalancer.orphaned_by
         self.plane.created_at[agent_keys.STORE] = agent_keys.created_at
         self.replica.misses(self.rebalancer.unheard, self.rebalancer.orphaned)

@@ -136,16 +136,15 @@ class Oracle:
     def on_started(self, host: HostView) -> None:
         """Check that a restart keeps all applied updates."""
         known = self.known.setdefault(host.id, ObservedState())
-        applied = host.data.applied
-        for actor, seq in known.applied.items():
-            if applied.get(actor, 0) < seq:
-                self.find(
-                    f"{host.id} had applied {actor}:{seq}, but after a restart only "
-                    f"{applied.get(actor, 0)}"
-                )
+        self._check_kept(host, known, ", but after a restart only")
         known.checked = {}
         known.began = {host.data.actor: host.data.head}
         self._forget_lost(host)
+
+    def _check_kept(self, host: HostView, known: ObservedState, when: str) -> None:
+        for actor, seq in known.applied.items():
+            if (now := host.data.applied.get(actor, 0)) < seq:
+                self.find(f"{host.id} had applied {actor}:{seq}{when} {now}")
 
     def _forget_lost(self, host: HostView) -> None:
         """Forget updates that were only in memory, unless a flushed state kept them.
@@ -324,11 +323,7 @@ class Oracle:
                     f"{host.id} says it applied {actor}:{seq}; its disk ends at "
                     f"{host.upto.get(actor, 0)}"
                 )
-        for actor, seq in known.applied.items():
-            if applied.get(actor, 0) < seq:
-                self.find(
-                    f"{host.id} had applied {actor}:{seq} but went back to {applied.get(actor, 0)}"
-                )
+        self._check_kept(host, known, " but went back to")
         known.applied = dict(applied)
         self._excuse_forced_removals(host, known)
         self._check_applied(host, known)
