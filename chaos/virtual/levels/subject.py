@@ -89,39 +89,29 @@ class LevelsWorkload(Workload):
         self.wiped_at: dict[str, int] = {}
 
     async def setup(self, client: Client) -> None:
+        copies = min(3, len(client.peers))
         for key in KEPT:
-            async with client.op("put", key, key, level="eventual") as op:
-                copies = min(3, len(client.peers))
-                receipt = await _store(client).put(
-                    key, key, consistency="eventual", wait_for=copies
-                )
-                op.ok([], witness=(0, receipt.version.stamp))
+            await self._call_store(client, key, "put", consistency="eventual", wait_for=copies)
 
     async def invoke(self, client: Client) -> None:
-        family = client.rng.choice(("strong", "mixed", "mixed", "agent", "agent", "kept"))
+        rng = client.rng
+        family = rng.choice(("strong", "mixed", "mixed", "agent", "agent", "kept", "kept read"))
         if family == "agent":
-            await self._call_agent(client, f"agent/{client.rng.randrange(2)}")
-            return
-        if family == "kept":
-            await self._call_store(
-                client, client.rng.choice(KEPT), client.rng.choice(("get", "update"))
-            )
-            return
-        # The keys change with time, so that many of them get their last write during a fault.
-        key = f"{family}/{int(2 * client.now()) + client.rng.randrange(2)}"
-        self._keys.add(key)
-        await self._call_store(client, key, client.rng.choice(ACTIONS))
+            await self._call_agent(client, f"agent/{rng.randrange(2)}")
+        elif family == "kept":
+            await self._call_store(client, rng.choice(KEPT), "update")
+        elif family == "kept read":
+            level, session = rng.choice(READ_LEVELS), client.host.session()
+            await self._call_store(client, rng.choice(KEPT), "get", level=level, session=session)
+        else:
+            # The keys change with time, so that many of them get their last write during a fault.
+            key = f"{family}/{int(2 * client.now()) + rng.randrange(2)}"
+            self._keys.add(key)
+            await self._call_store(client, key, rng.choice(ACTIONS))
 
-    async def _call_store(self, client: Client, key: str, action: str) -> None:
+    async def _call_store(self, client: Client, key: str, action: str, **options: Any) -> None:
         value = None if action == "delete" else client.unique()
-        options: dict[str, Any] = {}
-        if action == "get":
-            if key in KEPT:
-                options = {
-                    "level": client.rng.choice(READ_LEVELS),
-                    "session": client.host.session(),
-                }
-        elif not key.startswith("strong"):
+        if not (options or action == "get" or key.startswith("strong")):
             options = {"consistency": client.rng.choice(LEVELS), "on_partition": "degraded"}
         async with client.op(action, key, value, level=str(options.get("level", "strong"))) as op:
             seen, receipt = await perform(_store(client), action, key, value, **options)
