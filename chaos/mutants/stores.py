@@ -137,8 +137,7 @@ def last_part_only(assembler: UpdateAssembler, actor: int) -> list[bytes]:
 
 def unmarked(replica: StoreReplica, **options: Any) -> None:
     """A host on an older copy of its folder reuses sequence numbers."""
-    options["mark"] = ""
-    init_replica(replica, **options)
+    init_replica(replica, **options | {"mark": "", "is_behind": False})
 
 
 class SenderWithoutCatchUp(UpdateSender):

@@ -162,12 +162,16 @@ def last_copy_survives_a_refill():
     return run_scenario(scenario()) == {7}
 
 
-def test_a_refilled_host_does_not_take_the_last_copy_for_deleted():
+@pytest.mark.parametrize("is_detected", [True, False])
+def test_a_refilled_host_does_not_take_the_last_copy_for_deleted(monkeypatch, is_detected):
+    if not is_detected:
+        monkeypatch.setattr(StoreReplica, "refill", "")
     assert last_copy_survives_a_refill()
 
 
 def test_injected_trust_in_an_uncompared_refill_loses_the_last_copy(monkeypatch):
     monkeypatch.setattr(RepairSchedule, "_record_uncompared", lambda *args: None)
+    monkeypatch.setattr(StoreReplica, "refill", "")  # as after a rollback that nobody detects
     assert not last_copy_survives_a_refill()
 
 
