@@ -137,7 +137,8 @@ def last_part_only(assembler: UpdateAssembler, actor: int) -> list[bytes]:
 
 def unmarked(replica: StoreReplica, **options: Any) -> None:
     """A host on an older copy of its folder reuses sequence numbers."""
-    init_replica(replica, **options | {"mark": "", "is_behind": False})
+    options.update(mark="", is_behind=False)
+    init_replica(replica, **options)
 
 
 class SenderWithoutCatchUp(UpdateSender):
