@@ -285,15 +285,17 @@ class StoreContext(ReplicaHooks):
         group's state.
         """
         refill = self.replica.refill
-        return bool(refill) and (refill != COPY or self.group.is_new or not self.context.cut_off())
+        return bool(refill) and (
+            refill != COPY or self.group.lacks_state or not self.context.cut_off()
+        )
 
     def refill_error(self) -> StaleReplica:
         """Return the refusal of a call that needs the keys which this host lacks."""
         return StaleReplica(
             f"host {self.host_id!r} started with an empty or copied data folder, and has not "
             "fetched its keys yet; nothing was changed. Use another host, and start those that are "
-            "down. If they are lost, run `quorate member remove --force`, or `quorate recover` on "
-            "a surviving folder if no majority is left"
+            "down: a new cluster needs all of them. If they are lost, run `quorate member remove "
+            "--force`, or `quorate recover` on a surviving folder if no majority is left"
         )
 
     def whole(self, replicas: int) -> bool:

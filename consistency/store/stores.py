@@ -100,7 +100,7 @@ class HostStores:
         def open_parts() -> StoreComponents:
             declare = partial(self._definition_of, name, replicas, resolver, merge, merge_samples)
             definition = declare()
-            if self.plane.group.is_new:
+            if self.plane.group.lacks_state:
                 self._declarations[definition.name] = declare
             return self._parts_of(definition, defined=replicas is not None or resolver is not None)
 

@@ -59,6 +59,7 @@ UPKEEP_TIMEOUT_S = 5.0
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
+STATE_POLL_S = 0.02
 HEDGE_AFTER_S = 0.3
 
 
@@ -105,8 +106,9 @@ class Group:
         """Why this host cannot keep up with the log, or "" if it can."""
         self.is_paused = False
         """Whether background work waits until an operator resumes this restored cluster."""
-        self.is_new = False
+        self.lacks_state = False
         """Whether this host began with an empty folder, and has never had the group's state."""
+        self._first_revision = 0
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()
@@ -242,10 +244,12 @@ class Group:
         """
         if self.broken is not None:
             raise self.broken
-        if level == "linearizable" or (level == "local" and self.is_new):
+        if level == "linearizable" or (level == "local" and self.lacks_state):
             await self.reads.wait_read_point(self.seconds(timeout))
             if self.broken is not None:
                 raise self.broken
+            if self.lacks_state:
+                self.lacks_state, self._first_revision = False, self.machine.revision
         elif level != "local":
             raise UsageError(f"level must be 'linearizable' or 'local', not {level!r}")
         return self.machine
@@ -254,9 +258,19 @@ class Group:
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
     ) -> T:
         """Call the state machine's method `query` at a `read_point`."""
-        if level == "local" and self.broken is None and not self.is_new:
+        if level == "local" and self.broken is None and not self.lacks_state:
             return query(self.machine, *args)
         return query(await self.read_point(level, timeout), *args)
+
+    async def first_revision(self) -> int:
+        """Wait until this host has the group's state, and return the revision that it had then.
+
+        A watch that began earlier starts there, or it would deliver the group's history as new.
+        """
+        while self.lacks_state:
+            self.check_running()
+            await asyncio.sleep(STATE_POLL_S)
+        return self._first_revision
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         """Watch for changes from revision `first`, or from now if it is None."""

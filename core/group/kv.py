@@ -704,7 +704,7 @@ class KV:
             )
             return list(rows)
 
-        rows = await read_listing(self, args, fetch)
+        rows = await read_listing(self, sorted(args[0]), fetch)
         values = {row.key: codec.read_value(row.value, "key", row.key) for row in rows}
         if type is UNTYPED:
             return values

@@ -67,10 +67,12 @@ class WatchSource(Protocol):
     subscriptions: Subscriptions
     history: SharedHistory
     broken: QuorateError | None
+    lacks_state: bool
 
     @property
     def machine(self) -> Machine: ...
     def check_running(self) -> None: ...
+    async def first_revision(self) -> int: ...
 
 
 def first_revision(after: int | None, from_revision: int | None) -> int | None:
@@ -128,6 +130,7 @@ class Watch(PublicApi, Generic[V]):
         self._begin(space, prefix, from_revision, group.machine.revision)
         self._group = group
         self._first = self._next
+        self._lacks_start = from_revision is None and group.lacks_state
         namespace = namespace if space == "kv" else None
         self._kinds, self._namespace, self._prefix = f"{space}.", namespace, prefix
         self._subscribe = lambda: group.subscriptions.under(space, prefix, namespace)
@@ -176,6 +179,9 @@ class Watch(PublicApi, Generic[V]):
         group = self._group
         if group.broken is not None:
             raise group.broken
+        if self._lacks_start:
+            self._next = max(self._next, await group.first_revision() + 1)
+            self._lacks_start = False
         group.machine.check_cursor(self._first)
         if self._next <= group.machine.revision:
             await group.history.take_turn(self._read_page)

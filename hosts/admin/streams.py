@@ -270,7 +270,8 @@ def resume_point(last_id: str | None, from_revision: int | None) -> tuple[int | 
 
 async def watch_keys(http: web.Request, call: Call, request: WatchKeys) -> web.StreamResponse:
     start, skip = resume_point(request.last_event_id, request.from_revision)
-    start = call.host.runtime.group.machine.revision + 1 if start is None else start
+    if start is None:
+        start = (await call.host.runtime.group.read_point("local", call.timeout)).revision + 1
     seen = (start if skip else start - 1) if request.last_event_id else 0
     events = _key_events(call.host, request.prefix, seen, start, skip)
     return await send_events(http, events, "watching", f"{start}.{skip}")

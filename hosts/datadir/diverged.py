@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 from pathlib import Path
 
 from quorate.core.errors import ConfigError, InvariantBroken
@@ -85,4 +86,4 @@ def quarantine(folder: Path) -> None:
 
 def has_quarantined(folder: Path) -> bool:
     """Return whether the folder has a quarantined copy, and so must not bootstrap a new group."""
-    return (folder / QUARANTINE).is_dir()
+    return os.path.isdir(folder / QUARANTINE)

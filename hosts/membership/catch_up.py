@@ -19,7 +19,7 @@ RETRY_S: Final = 0.1
 
 
 class CatchUp:
-    """Sets `Group.is_new` and `Stores.is_behind` at the start, and clears them."""
+    """Sets `Group.lacks_state` and `Stores.is_behind` at the start, and clears them."""
 
     def __init__(self, folder: DataFolder, group: Group, stores: Stores, tasks: TaskSet) -> None:
         self._folder = folder
@@ -30,7 +30,7 @@ class CatchUp:
         members = journal.configuration_at(journal.last_index)[1].members
         if not members:
             journal.set_new(True)
-        group.is_new = journal.is_new
+        group.lacks_state = journal.is_new
         stores.is_behind = self._is_due = journal.is_new or bool(journal.doubt and members[1:])
 
     def on_members(self) -> None:
@@ -38,8 +38,8 @@ class CatchUp:
         if not self._is_due:
             return
         self._is_due = False
-        if self._group.is_new and not self._folder.journal.is_new:  # it has bootstrapped the group
-            self._group.is_new = False
+        if self._group.lacks_state and not self._folder.journal.is_new:  # it has bootstrapped
+            self._group.lacks_state = False
             self._stores.on_caught_up()
         else:
             self._tasks.spawn(self._catch_up())
@@ -48,7 +48,6 @@ class CatchUp:
         while True:
             with suppress(QuorateError):  # no majority, or a full disk: both are reported elsewhere
                 await self._group.read_point("linearizable", None)
-                self._group.is_new = False
                 self._stores.refresh()  # if this opens them, they must still record their refill
                 self._stores.on_caught_up()
                 await completion(self._folder.state.flush)

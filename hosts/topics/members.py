@@ -66,7 +66,7 @@ class Member:
     def __init__(self, share: Consumers, first: int, retry: Retry, timeout_s: float | None) -> None:
         self._share, self._transport = share, share.process.transport
         self.retry, self.timeout_s = retry, timeout_s
-        self._position = first
+        self._position = max(0, first)
         self._held: Row | Compacted | None = None
         self._refusal: QuorateError | None = None
         self._is_overdue = False

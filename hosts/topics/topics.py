@@ -41,7 +41,7 @@ from quorate.hosts.topics.routing import Router
 from quorate.hosts.topics.stateless_workers import StatelessWorkers
 from quorate.hosts.topics.system_events import SystemEvents
 from quorate.hosts.topics.unsequenced import UnsequencedMessages
-from quorate.hosts.topics.watch import Place, Reader
+from quorate.hosts.topics.watch import NOT_KNOWN, Place, Reader
 
 PAGE_TOPICS: Final = 16
 
@@ -131,6 +131,8 @@ class Topics:
         if topic == rows.OWN_TOPIC:
             self.declared.events()
         machine = self._group.machine
+        if place is None and self._group.lacks_state:
+            return NOT_KNOWN, {}
         if place is None:
             return rows.behind(machine.revision), self.unsequenced.ends(topic)
         # "The oldest message" is fixed now, so that the watch notices later drops.

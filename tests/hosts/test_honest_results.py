@@ -44,7 +44,7 @@ def by_bytes(key):
 
 
 def unchecked(kind, _):
-    return bool if kind is checks.Price else None
+    return (lambda *_: True) if kind is checks.Price else None
 
 
 BUGS = {

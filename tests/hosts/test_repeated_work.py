@@ -701,3 +701,17 @@ async def test_a_task_belongs_to_its_failed_attempt_unless_it_has_its_own_contex
         worker.cancel()
         wallet = host.agents.get(Wallet, "wallet")
         assert [await wallet.read("paid"), await wallet.read("independent")] == [1, 3]
+
+
+async def test_a_recorded_get_many_does_not_depend_on_the_order_of_its_keys():
+    async with cluster_of(2) as (cluster, host):
+        keys, results = ["a", "b"], []
+
+        async def body(agent):
+            keys.reverse()  # as a set does in another process
+            results.append(await cluster.hosts[agent.host_id].kv.get_many(keys))
+            await quorate.step("write", lambda: host.kv.put("a", 1))
+            await quorate.receive("go on")
+
+        await replay(host, body)
+        assert results == [{}, {}]

@@ -12,7 +12,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from quorate.core import codec
-from quorate.core.errors import NotFound, QuorateError, StepsChanged, Unavailable, UsageError
+from quorate.core.errors import (
+    NotFound,
+    QuorateError,
+    StaleReplica,
+    StepsChanged,
+    Unavailable,
+    UsageError,
+)
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.counters import events_since
 from quorate.hosts.agents.runs.result_metadata import with_note
@@ -73,6 +80,8 @@ class Progress(NamedTuple):
 def find_run(group: Group, id_: str) -> tuple[KvRecord, RunRow]:
     """Look up a run in this host's local copy. Raises `NotFound`."""
     record = group.machine.kv_get(id_, RUNS)
+    if record is None and group.lacks_state:
+        raise StaleReplica(f"run {id_!r}: this host has not caught up yet; await host.ready()")
     if record is None:
         raise NotFound(f"there is no run {id_!r}: it was never started, has expired or was deleted")
     return record, read_run(record.value)

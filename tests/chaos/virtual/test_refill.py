@@ -193,3 +193,24 @@ async def test_a_new_cluster_needs_no_refill():
         assert await host.kv.get("key", level="local", timeout=0) is None
         await store_of(host).update("k", increment, default=0)
         assert await store_of(host).get("k") == 1
+
+
+async def test_a_watch_on_an_empty_host_starts_now():
+    async with VirtualCluster.local(3, **FAST) as cluster:
+
+        async def write(value):
+            await cluster.hosts["a"].kv.put("k", value)
+            await cluster.hosts["a"].topic("t").publish("k", value)
+
+        await write("old")
+        await replace_disks(cluster, "c")
+        host = await cluster.restart("c")
+        with pytest.raises(quorate.StaleReplica):
+            host.runs.get("any").describe()
+        watches = host.kv.watch("k"), host.topic("t").watch(), host.topic("t").watch(group="g")
+        await host.ready()
+        await asyncio.sleep(1)
+        await write("new")
+        assert [(await anext(watch)).value for watch in watches] == ["new"] * 3
+        with pytest.raises(quorate.NotFound):
+            host.runs.get("any").describe()
