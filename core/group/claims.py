@@ -68,6 +68,16 @@ class LocalParties:
     check_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
+@dataclass
+class Overflow:
+    """The claims of one process that wait for room in a full queue. Only the first checks it."""
+
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    room: int = 0
+    joining: int = 0
+    """How many have been let through, and wait for their answer."""
+
+
 class Claims:
     """The state shared by the claims of one host."""
 
@@ -81,8 +91,8 @@ class Claims:
         self.gatherings: dict[tuple[str, int], LocalParties] = {}
         self.last_sharers: dict[str, tuple[int, asyncio.Future[None]]] = {}
         """By lock, the revision and the wait of the last local sharer to join the queue."""
-        self.overflow = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
-        """By kind and name, the order of the local claims that wait for room in a full queue."""
+        self.overflow = WeakValueDictionary[tuple[str, str], Overflow]()
+        """By kind and name."""
         self.ttl_s = ttl_s
         self.group = group
         self.leases = leases
@@ -276,9 +286,10 @@ class Claim:
             self._lease = await self._repeat(lambda left_s: leases.grant(ttl, timeout=left_s))
         self._claims.by_lease.setdefault(self._lease.id, set()).add(self)
         while True:
-            is_crowded = self._wait and (self.kind, self.name) in self._claims.overflow
+            overflow = self._claims.overflow.get((self.kind, self.name))
+            is_crowded = self._wait and overflow and overflow.turn.locked()
             answer = results.QUEUE_FULL if is_crowded else await self._request(outcome)
-            if self._wait and answer == results.QUEUE_FULL:
+            while self._wait and answer == results.QUEUE_FULL:
                 answer = await self._request_when_room(outcome)
             revision, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
             outcome.may_be_applied = place >= 0
@@ -294,28 +305,33 @@ class Claim:
         self._token = token or await self._wait_in_line()
 
     async def _request(self, outcome: OutcomeTracker) -> results.Result:
+        acquire = partial(self._group.propose, self._acquire_command(), 128)
         try:
-            return (await self._repeat(partial(self._group.propose, self._acquire_command(), 128)))[
-                2
-            ]
+            return (await self._repeat(acquire))[2]
         except asyncio.CancelledError:  # the timeout; other errors know their outcome
             outcome.may_be_applied = True
             raise
 
     async def _request_when_room(self, outcome: OutcomeTracker) -> results.Result:
-        """Join a full queue. Only the first local waiter checks for room, and without a commit."""
+        """Wait, without commits, until a full queue has room. Then try to join it."""
         assert self._lease is not None
-        async with self._claims.overflow.setdefault((self.kind, self.name), asyncio.Lock()):
-            checks = 0
-            while (answer := await self._request(outcome)) == results.QUEUE_FULL:
-                while not self._lease.lost:
-                    checks, jitter = checks + 1, self._group.rng.random()
-                    await asyncio.sleep(backoff_s(checks, BACKOFF_FIRST_S, BACKOFF_MAX_S, jitter))
-                    if count_waiters(await self._record("local", None)) < locks.QUEUE_WAITERS_MAX:
-                        break
-                else:
+        overflow, checks = self._claims.overflow.setdefault((self.kind, self.name), Overflow()), 0
+        async with overflow.turn:
+            while overflow.room <= 0:
+                if self._lease.lost:
                     return results.LEASE_EXPIRED
+                checks, jitter = checks + 1, self._group.rng.random()
+                await asyncio.sleep(backoff_s(checks, BACKOFF_FIRST_S, BACKOFF_MAX_S, jitter))
+                waiters = count_waiters(await self._record("local", None))
+                overflow.room = locks.QUEUE_WAITERS_MAX - waiters - overflow.joining
+            overflow.room -= 1
+        overflow.joining += 1
+        try:
+            if (answer := await self._request(outcome)) == results.QUEUE_FULL:
+                overflow.room = 0  # other processes have taken it
             return answer
+        finally:
+            overflow.joining -= 1
 
     def _repeat(self, step: Callable[[float], Awaitable[T]]) -> Awaitable[T]:
         timeout_s, chance = self._group.seconds(None), self._group.rng.random

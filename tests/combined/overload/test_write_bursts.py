@@ -46,6 +46,18 @@ async def test_callers_wait_for_room_in_the_queue_of_a_lock(host, cluster, /, mo
     assert counted(await at_once(hold, 20)) == {"ok": 20}
 
 
+@pytest.mark.runner(run=on_follower, bytes_per_s=None)
+async def test_waiters_beyond_the_queue_join_it_together(host, cluster, /, monkeypatch):
+    async def hold():
+        async with host.semaphore("name", 50):
+            pass
+
+    monkeypatch.setattr("quorate.core.machine.locks.QUEUE_WAITERS_MAX", 100)
+    before = await host.kv.put("mark", 0)
+    assert counted(await at_once(hold, 600)) == {"ok": 600}
+    assert (await host.kv.put("mark", 1)).index - before.index < 200
+
+
 @pytest.mark.parametrize("kind", ["lock", "semaphore", "election"])
 @pytest.mark.runner(run=on_follower, bytes_per_s=None)
 async def test_waiters_beyond_the_queue_commit_nothing(host, cluster, /, monkeypatch, kind):
