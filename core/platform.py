@@ -45,6 +45,8 @@ elapsed_s: Final[Callable[[], float]] = (
     time.monotonic if sys.platform == "win32" else partial(time.clock_gettime, ELAPSED_CLOCK)
 )
 """Returns monotonic time in seconds, including time during which the machine was suspended."""
+TCP_NOTSENT_LOWAT = 0x201 if sys.platform == "darwin" else 25
+"""Some builds of Python lack this constant."""
 
 
 def open_interval_timer(interval_s: float) -> int:

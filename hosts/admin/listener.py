@@ -94,6 +94,12 @@ class HttpConnection(asyncio.Protocol):
         buffered_bytes = 0 if self._transport is None else self._transport.get_write_buffer_size()
         return bool(buffered_bytes or self.response_bytes)
 
+    def limit_unsent(self, size_bytes: int) -> None:
+        """Keep the kernel from buffering megabytes, behind which a slow reader looks stalled."""
+        if self._transport is not None and (sock := self._transport.get_extra_info("socket")):
+            with suppress(OSError):  # it has closed
+                sock.setsockopt(socket.IPPROTO_TCP, platform.TCP_NOTSENT_LOWAT, size_bytes)
+
     def close(self) -> None:
         self.over = True
         if self._transport is not None:

@@ -88,6 +88,7 @@ class ResponseBudget:
         if not self._make_room(len(data), TOTAL_BYTES_MAX, URGENT_STALLED_S):
             connection.close()
             raise ConnectionAbortedError("there is no room for the response")
+        connection.limit_unsent(CHUNK_BYTES)
         connection.response_bytes = len(data)
         self._size_bytes += len(data)
         try:

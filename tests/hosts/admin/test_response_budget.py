@@ -61,6 +61,18 @@ async def test_a_read_waits_for_a_slow_reader_until_that_has_stalled(
         assert await fetch(http, url) == VALUE
 
 
+async def test_a_slow_reader_that_keeps_reading_is_not_disconnected(host, http, url, /):
+    await host.kv.put("large", VALUE, timeout=60)
+    async with http.get(f"{url}/v1/kv/large") as slow:
+        waiting = asyncio.create_task(fetch(http, url))
+        size_bytes = 0
+        for _ in range(80):
+            size_bytes += len(await slow.content.readexactly(20_000))
+            await asyncio.sleep(0.05)  # tidy-ok: it is a slow reader
+        assert size_bytes + len(await slow.read()) == slow.content_length
+    assert await waiting == VALUE
+
+
 async def test_stalled_watches_are_disconnected_beyond_the_limit(host, http, url, /):
     with ExitStack() as sockets:
         for _ in range(3):
