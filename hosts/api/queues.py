@@ -569,7 +569,7 @@ async def retry_failed(call: Call, request: SeenJobs) -> RetriedJobs:
     f"POST {JOB}/cancel",
     python="Job.cancel",
     client="jobs.cancel",
-    command=Command("queue cancel", show="{id} is not queued"),
+    command=Command("queue cancel", show="{id} is cancelled, unless it was done or missing"),
 )
 async def cancel(call: Call, request: SeenJob) -> Id:
     """Remove a job from the queue.

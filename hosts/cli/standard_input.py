@@ -37,6 +37,8 @@ def read_lines(file: io.BufferedReader, *, as_one: bool = False) -> Iterator[str
                 if len(line) > INPUT_CHARS_MAX:
                     raise LimitExceeded("standard input is over the limit of 4 MiB for a request")
                 yield line
+                if as_one:  # a terminal would wait for a second end of input
+                    return
     except UnicodeDecodeError:
         raise not_utf8("standard input") from None
 

@@ -181,7 +181,7 @@ class MigrationSource:
 
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, to, strategy, left_ms, *options = args
-        interrupts, life = options + [True, 0][len(options) :]
+        interrupts, life = options[:1] != [False], options[1] if options[1:] else 0
         until = self._now() + int(left_ms) / 1000
 
         async def work() -> Any:

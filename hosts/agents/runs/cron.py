@@ -45,10 +45,17 @@ def check_steps(line: str) -> None:
     """Raise `UsageError` if a valid expression has a step that cron would ignore."""
     for field, (unit, step_max) in zip(reversed(line.split()), STEPS_MAX.items(), strict=False):
         for start, step in re.findall(r"([^,]+)/(\d+)", field):
-            if int(step) > (1 if start.upper() in ("L", "LW") else step_max):
+            first, _, last = start.partition("-")
+            if start.upper() in ("L", "LW"):
+                values = 1
+            elif first.isdigit() and last.isdigit():
+                values = int(last) - int(first) + 1
+            else:
+                values = step_max
+            if int(step) > values:
                 raise UsageError(
                     f"every={line!r:.60}: {start}/{step} matches only one {unit}, because a step "
-                    "cannot reach beyond its field; for an interval, give every= in seconds"
+                    "cannot reach beyond its range; for an interval, give every= in seconds"
                 )
 
 

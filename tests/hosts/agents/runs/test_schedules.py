@@ -165,7 +165,13 @@ async def test_a_paused_schedule_skips_its_times_and_shows_them():
 async def test_a_step_beyond_its_field_is_refused():
     async with one_on_b(Clerk) as (cluster, clerk):
         runs = cluster.hosts["a"].runs
-        for line in ("*/90 * * * *", "0 */36 * * *", "0 0 */45 * *", "0 0 L/2 * *", "0 0 * * 1/14"):
+        for line in (
+            "*/90 * * * *",
+            "0 9-17/12 * * *",
+            "0 0 */45 * *",
+            "0 0 L/2 * *",
+            "0 0 * * 1/14",
+        ):
             with pytest.raises(quorate.UsageError, match="matches only one"):
                 await runs.schedule("tick", clerk.work(), every=line)
         for line in ("*/7 * * * *", "*/60 */24 * */12 *", "*/30 0 7 * * *", "@daily"):
