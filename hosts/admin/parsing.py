@@ -5,9 +5,11 @@ Parsing in one place keeps the errors consistent. An unknown query parameter is 
 
 from __future__ import annotations
 
+import asyncio
 import re
 import zlib
 from collections.abc import Collection
+from contextlib import nullcontext
 
 from aiohttp import web
 
@@ -25,9 +27,13 @@ WINDOW_BITS = {
     "deflate": zlib.MAX_WBITS,
 }
 """How zlib is told the format of each Content-Encoding."""
+UPLOADS_MAX = 32
+SMALL_BODY_BYTES = 128 << 10
 CODINGS = ("identity", *WINDOW_BITS)
 
 HOST: web.AppKey[Host] = web.AppKey("host")
+UPLOADS: web.AppKey[asyncio.Semaphore] = web.AppKey("uploads")
+"""Limits how many large bodies are read at once, or slow senders would exhaust the memory."""
 BODY: web.RequestKey[bytes] = web.RequestKey("body")
 SPENT_S: web.RequestKey[float] = web.RequestKey("spent_s")
 """How much of the request's timeout was used before its handler started."""
@@ -129,7 +135,10 @@ async def body(request: web.Request) -> bytes:
     """Return the decompressed request body, which may have at most `BODY_BYTES_MAX` bytes."""
     try:
         if BODY not in request:  # The request's own cache could not be cleared afterwards.
-            request[BODY] = await request.clone().read()
+            size_bytes = request.content_length
+            is_large = request.body_exists and (size_bytes is None or size_bytes > SMALL_BODY_BYTES)
+            async with request.app[UPLOADS] if is_large else nullcontext():
+                request[BODY] = await request.clone().read()
         data = request[BODY]
         return _unpacked(data, coding(request)) if data and coding(request) != "identity" else data
     except web.HTTPRequestEntityTooLarge as error:

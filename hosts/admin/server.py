@@ -74,6 +74,7 @@ def application(
     app.on_response_prepare.extend((name_trace, name_server))
     app[parsing.HOST] = host
     app[RESPONSES] = ResponseBudget()
+    app[parsing.UPLOADS] = asyncio.Semaphore(parsing.UPLOADS_MAX)
     app[FINGERPRINTS] = Fingerprints(lambda: host.runtime.group)
     trace = app[TRACE] = AuditLog(logs_data=host.settings.audit_data_writes)
     client_connections = app[CLIENT_CONNECTIONS] = ClientConnections(connections_max, monotonic)

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from quorate.hosts.admin import response_budget
+from quorate.hosts.admin import parsing, response_budget
 from tests.hosts.admin.real_hosts import run
 from tests.hosts.client.cluster_support import until
 
@@ -81,6 +81,24 @@ async def test_stalled_watches_are_disconnected_beyond_the_limit(host, http, url
         await until(lambda: server.statistics()["watches"] == 3)
         await host.kv.put("large", VALUE, timeout=60)
         await until(lambda: server.statistics()["watches"] == 1)
+
+
+async def test_a_large_body_waits_for_slow_senders_and_a_small_one_does_not(host, http, url, /):
+    async def put(value, timeout):
+        async with http.put(f"{url}/v1/kv/key?timeout={timeout}", json=value) as response:
+            return response.status
+
+    head = b"PUT /v1/kv/slow?timeout=60 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4000000\r\n"
+    address = "127.0.0.1", int(host.admin_address.rpartition(":")[2])
+    with ExitStack() as sockets:
+        for _ in range(parsing.UPLOADS_MAX):
+            sender = sockets.enter_context(socket.create_connection(address))
+            sender.sendall(head + b"Content-Type: application/json\r\n\r\n[")
+        await until(lambda: host._admin.statistics()["connections"] >= parsing.UPLOADS_MAX)
+        assert await put("small", 60) == 200
+        large = asyncio.create_task(put("x" * 200_000, 60))
+        assert not (await asyncio.wait([large], timeout=0.5))[0]
+    assert await large == 200
 
 
 async def test_an_idle_connection_keeps_no_body(host, http, url, /):
