@@ -48,10 +48,11 @@ class Town:
         self.dumps: dict[str, dict[str, Any]] = {}
         self.ready: set[str] = set()
 
-    async def start(self, host: str) -> None:
+    async def start(self, host: str, plant: str = "") -> None:
         self.runs += 1
         parts = {
             "run": self.runs,
+            "plant": plant,
             "host": {
                 "host_id": host,
                 "data": str(self.folder / host),
@@ -195,7 +196,7 @@ async def wiped(folder: Path) -> None:
         await town.order("load")
         await town.until(lambda: len(town.held) > 100, "some updates held by two")
         await town.kill("b")
-        shutil.rmtree(folder / "b" / "stores")
+        shutil.rmtree(folder / "b")
         await town.start("b")
         await town.until(lambda: len(town.ready) == 3, "the wiped host did not come back")
         await town.order("load")
@@ -222,9 +223,8 @@ async def test_the_check_finds_a_host_that_forgot(tmp_path: Path) -> None:
         await town.until(lambda: len(town.held) > 50, "some updates")
         for host in HOSTS:
             await town.kill(host)
-            shutil.rmtree(tmp_path / host / "stores")
         for host in HOSTS:
-            await town.start(host)
+            await town.start(host, plant="stores-dropped-at-start")
         await town.until(lambda: len(town.ready) == 3, "not everybody came back")
         await town.converge()
         with pytest.raises(AssertionError, match="lost"):
