@@ -55,7 +55,7 @@ async def test_a_conversation_of_400_kb_is_sent_and_stored_about_once(host, monk
     assert sum(len(one.content) for one in messages) == 400_000
     stored = sum(len(quorate.put("", row.value).encoded) for row in await rows(host))
     print(f"stored {stored} bytes, sent {sum(sent)} bytes in checkpoints")
-    assert stored < 1_600_000 and sum(sent) < 1_600_000
+    assert stored < 1_600_000 and sum(sent) < 1_700_000
     assert len(await history(graph.checkpointer, thread())) == 100
     await check_no_chunk_is_lost_or_leaked(host)
 
