@@ -60,7 +60,7 @@ MUTANTS = (
         "old-group-id-after-recovery",
         "recover",
         (backups, "go_alone", keeps_the_old_log),
-        (Leadership, "_find_recovery", do_nothing),
+        (Leadership, "_find_recovery", lambda _: 0),
         history=("member change",),
     ),
     _mutant("recovery-drops-log-tail", "recover", (backups, "plan_for", drops_the_tail)),
