@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from pydantic_ai.messages import ModelMessage
 
 from quorate.core.errors import Fenced, Unavailable, Unreadable
+from quorate.core.group.fingerprints import Attempt, attempting
 from quorate.core.retry import Retry
 from quorate.hosts.ai import files
 from quorate.hosts.ai.conversation import Conversation, Event, replaces
@@ -93,7 +94,8 @@ class Transcript:
         log = self._activation.state.events(LOG, consistency="strong")
         read = partial(log.read, level="linearizable", limit=PAGE_EVENTS)
         while last is None or first <= last:
-            events = await PATIENT.call(read, first, last)
+            with attempting(Attempt()):  # or an answer's run would record the whole conversation
+                events = await PATIENT.call(read, first, last)
             for event in events:
                 yield event.number, event.value
             if len(events) < PAGE_EVENTS:

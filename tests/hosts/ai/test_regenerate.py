@@ -8,6 +8,7 @@ from pydantic_ai.messages import UserPromptPart
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from quorate.ai import Chat
+from quorate.hosts.agents.runs.rows import STEPS
 from quorate.hosts.ai.web import answer_runs
 from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import Vercel
@@ -40,7 +41,7 @@ def regenerated(*faults, change=None):
 
     async def scenario():
         nonlocal fault
-        async with served(Vercel, Shop) as (_, chat, browser):
+        async with served(Vercel, Shop) as (cluster, chat, browser):
             a, c = browser(), browser("c")
             body = a.body(a.message("Buy"))
             for fault in faults:
@@ -59,6 +60,8 @@ def regenerated(*faults, change=None):
                 assert a.text(frames) == "Done."
             assert PAID == [5], "paid twice"
             assert [line.role for line in await chat.history()].count("user") == 1
+            rows = cluster.hosts["a"].runtime.group.machine.kv_range(ns=STEPS)
+            assert not [row for row in rows if "list " in row.key], "a run copied the conversation"
 
     run_scenario(scenario())
 
