@@ -30,6 +30,11 @@ def keeps_the_old_log(survivor: recover.Survivor, *more: Any) -> None:
     recover.go_alone(survivor, *more)
 
 
+def finds_no_recovery(_: Leadership) -> int:
+    """See `keeps_the_old_log`."""
+    return 0
+
+
 def drops_the_tail(survivor: recover.Survivor) -> Recovery:
     """A recovery keeps the survivor's saved state, but not the log entries after it."""
     plan, last = recover.plan_for(survivor), survivor.applied_index
@@ -60,7 +65,7 @@ MUTANTS = (
         "old-group-id-after-recovery",
         "recover",
         (backups, "go_alone", keeps_the_old_log),
-        (Leadership, "_find_recovery", lambda _: 0),
+        (Leadership, "_find_recovery", finds_no_recovery),
         history=("member change",),
     ),
     _mutant("recovery-drops-log-tail", "recover", (backups, "plan_for", drops_the_tail)),
