@@ -69,6 +69,28 @@ async def first_answer(
     raise last
 
 
+async def wait_for_answer(
+    plane: StoreContext,
+    owners: Callable[[], Sequence[str]],
+    read: Callable[[str], Awaitable[T]],
+    until: float,
+) -> T:
+    """Like `first_answer`, but ask again until the deadline while a reachable owner refuses.
+
+    An owner refuses for a moment when it is starting, or fetching its keys. The subclasses of
+    `NotCommitted` report other causes, such as overload, and are raised at once.
+    """
+    while True:
+        try:
+            return await first_answer(plane, owners(), read)
+        except NotCommitted as error:
+            again_at = plane.clock.monotonic() + CHECK_EVERY_S
+            if type(error) is not NotCommitted or not owners() or again_at + CHECK_EVERY_S > until:
+                raise
+        await plane.notification.wait(again_at)
+        plane.check()
+
+
 async def answering_owner(
     plane: StoreContext, owners: Sequence[str], until: float, *, needed: bool
 ) -> str | None:

@@ -16,7 +16,7 @@ from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.levels import STRONG_READ_LEVELS, Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.options import ReadOptions
-from quorate.consistency.store.owner_choice import first_answer
+from quorate.consistency.store.owner_choice import first_answer, wait_for_answer
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
@@ -186,7 +186,10 @@ class Reads:
         share_s = MAX_WAIT_S * 4 if past.vector else plane.left(until)
         try:
             read = partial(self._there, key, level, past, share_s, until)
-            return await first_answer(plane, plane.nearest(core.homes(key)), read)
+            retry_until = until if core.view(key).version is None else 0
+            return await wait_for_answer(
+                plane, lambda: plane.nearest(core.homes(key)), read, retry_until
+            )
         except Unavailable as error:
             view = core.view(key)
             if plane.lacks_keys():

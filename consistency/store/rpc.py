@@ -24,7 +24,7 @@ from quorate.consistency.store.key_versions import KeyVersion, version_of
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.large_messages import REST, LargeMessages, is_long
 from quorate.consistency.store.levels import UPDATE_LEVELS, Bounded, ReadLevel
-from quorate.consistency.store.owner_choice import answering_owner, first_answer
+from quorate.consistency.store.owner_choice import answering_owner, wait_for_answer
 from quorate.consistency.store.receipts import NothingDeleted, Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
@@ -313,10 +313,11 @@ class StoreRpc:
         plane = self._plane
         plane.replica.retain(core.name, key, until)
         try:
-            wire = await first_answer(
+            wire = await wait_for_answer(
                 plane,
-                core.reachable_owners(key, first),
+                partial(core.reachable_owners, key, first),
                 lambda peer: self._state_at(peer, core, key, past, plane.left(until)),
+                until,
             )
         except Unavailable as error:
             raise NotCommitted(

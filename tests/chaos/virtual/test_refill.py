@@ -214,3 +214,20 @@ async def test_a_watch_on_an_empty_host_starts_now():
         assert [(await anext(watch)).value for watch in watches] == ["new"] * 3
         with pytest.raises(quorate.NotFound):
             host.runs.get("any").describe()
+
+
+@pytest.mark.parametrize("call", ["get", "update"])
+async def test_a_call_waits_for_the_only_owner_to_end_its_refill(call, slow_copies):
+    async with running(3, replicas=1) as (cluster, stores):
+        await stores["a"].put("defined", 1)
+        key = key_owned(cluster, by="c")
+        await asyncio.sleep(5)
+        await replace_disks(cluster, "c")
+        resume = slow_copies()
+        await (await cluster.restart("c")).ready(20)
+        with pytest.raises(quorate.StaleReplica, match="has not fetched its keys"):
+            await stores["a"].get(key, timeout=1)
+        asyncio.get_running_loop().call_later(1, resume)
+        if call == "update":
+            await stores["a"].update(key, increment, default=0, timeout=20)
+        assert await stores["a"].get(key, default=0, timeout=20) == (call == "update")
