@@ -30,8 +30,9 @@ from quorate.hosts.api.fields import (
 )
 from quorate.hosts.api.formatting import agent_tables as tables
 from quorate.hosts.api.hosts import Amounts, Labels
-from quorate.hosts.api.operation import DRAIN_TIMEOUT_S, Argument, ClientCall, Command, Operation
+from quorate.hosts.api.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.api.pagination import Page, first_of, fitting
+from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
 
 if TYPE_CHECKING:
     from quorate.hosts.host import Host

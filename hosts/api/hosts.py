@@ -11,7 +11,8 @@ from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import BODY, Amount, Empty, LeaseId
 from quorate.hosts.api.formatting import agent_tables as tables
-from quorate.hosts.api.operation import DRAIN_TIMEOUT_S, Argument, Command, Operation
+from quorate.hosts.api.operation import Argument, Command, Operation
+from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
 
 SECTION = "Agents"
 HOST = "/v1/hosts/{id}"

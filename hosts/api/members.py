@@ -13,7 +13,8 @@ from quorate.hosts.api.cluster import Member, view_of
 from quorate.hosts.api.fields import Empty, Word
 from quorate.hosts.api.formatting import tables
 from quorate.hosts.api.health import Finding
-from quorate.hosts.api.operation import REMOVE_TIMEOUT_S, Argument, Command, Operation
+from quorate.hosts.api.operation import Argument, Command, Operation
+from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
 
 SECTION = "Host and cluster"
 MEMBER = "/v1/members/{member}"

@@ -28,10 +28,6 @@ APPLICATION_RESOURCES = (
 )
 """The first words of the operations and client calls that leave the cluster itself unchanged."""
 
-DRAIN_TIMEOUT_S = 30.0
-"""The default timeout of the operations that wait for running steps."""
-REMOVE_TIMEOUT_S = 2 * DRAIN_TIMEOUT_S
-
 Transport = Literal["python", "client", "command"]
 Handler = Callable[[Any, Any], Awaitable[Any]]
 """async (call, request) -> response"""

@@ -28,7 +28,6 @@ from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.owner_links import check_link
-from quorate.hosts.api.operation import DRAIN_TIMEOUT_S
 from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
@@ -39,6 +38,7 @@ from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.model.classes import BUILT_IN, AgentBaseTypes, Classes, Method
 from quorate.hosts.model.names import check_name
 from quorate.hosts.queues.queue import Queue
+from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
 
 
 @refuses_the_rest("agents", "get", "find", "queue", "pipeline", "runs")

@@ -28,12 +28,12 @@ from quorate.core.public_api import PublicApi
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
 from quorate.core.retry import OutcomeTracker, Retry
 from quorate.hosts.agents.directory import host_overrides
-from quorate.hosts.api.operation import REMOVE_TIMEOUT_S
 from quorate.hosts.membership.addresses import check_dialled
 from quorate.hosts.membership.client_redirect import ClientRedirector
 from quorate.hosts.membership.work_handover import WorkHandOver
 from quorate.hosts.runtime.runtime import Runtime
 from quorate.hosts.settings.config import check_host_id
+from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
 from quorate.hosts.stores.handover import HandOver, wait_for_share
 from quorate.hosts.stores.replica_coverage import POLL_S
 

@@ -11,6 +11,9 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import Final
 
+CLEAN_UP_S: Final = 1.0
+"""How long a cancelled handler may clean up before its job or message is handed back."""
+
 
 class Phase(IntEnum):
     """What a host is doing. It passes the phases in this order, and may skip any."""

@@ -28,6 +28,7 @@ from quorate.core.tasks import resolve, start_task
 from quorate.core.timeouts import time_limit
 from quorate.core.typed.details import unmarked
 from quorate.core.typed.type_hints import call_signature, function_hints
+from quorate.hosts.model.departure import CLEAN_UP_S
 from quorate.hosts.model.durable import request_id
 from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.queues import checks
@@ -43,8 +44,6 @@ from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 log = logging.getLogger("quorate.queues")
 
 WORKERS_MAX: Final = 1024
-CLEAN_UP_S: Final = 1.0
-"""How long a cancelled handler may clean up before its job is handed back."""
 ALONE_S: Final = 60.0
 """How long a job keeps a suspect job out of its process, and a suspect keeps other jobs out."""
 OFFER_TTL_MAX_S: Final = 30.0

@@ -22,6 +22,7 @@ from quorate.core.errors import ConfigError
 from quorate.core.public_api import PublicApi
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire import address as addresses
+from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
 from quorate.hosts.settings.roles import TOKEN_CHARS_MIN
 from quorate.hosts.settings.text_files import read_toml, token_lines
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path, refuse_credentials
@@ -191,7 +192,7 @@ class Settings(PublicApi):
     agent_lease_s: float = 1.5
     labels: Mapping[str, str] = field(default_factory=dict[str, str])
     capacity: Mapping[str, float] = field(default_factory=dict[str, float])
-    drain_timeout_s: float = 30.0
+    drain_timeout_s: float = DRAIN_TIMEOUT_S
     calls_pending_max: int = 1_000_000
 
     inflight_ops_max: int = 4096

@@ -23,7 +23,7 @@ from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.transport import GroupTransport
 from quorate.core.retry import Retry
 from quorate.core.timeouts import time_limit
-from quorate.hosts.queues.handler_runner import CLEAN_UP_S
+from quorate.hosts.model.departure import CLEAN_UP_S
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row

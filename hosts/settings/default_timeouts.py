@@ -1,0 +1,6 @@
+"""The default timeouts of the calls that wait for running work to end."""
+
+from typing import Final
+
+DRAIN_TIMEOUT_S: Final = 30.0
+REMOVE_TIMEOUT_S: Final = 2 * DRAIN_TIMEOUT_S
