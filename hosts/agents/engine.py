@@ -371,21 +371,20 @@ class AgentEngine:
         if self._started and not self._stopped:
             await parts.restarts.hand_back(self.live.values())
             parts.local_runs.stop()  # or the runs would reactivate their agents
-            waiting = [name for name, agent in self.live.items() if agent.mailbox.parked]
+            is_leaving = parts.lease.is_leaving
+            has_parked = any(agent.mailbox.parked for agent in self.live.values())
+            if is_leaving:
+                await self.shutdown.release_agents()
+            await parts.activations.close()
             lease = parts.lease.lease
             remaining = lease and self._group.machine.agents_on_count(lease)
-            if remaining and parts.drain.leaves_dormant:  # their senders resend too
-                waiting += [agent.name for agent in self._group.machine.agents_on(lease, limit=1)]
-            await parts.activations.close()
-            if remaining > directory.BATCH_AGENTS or (remaining and parts.drain.leaves_dormant):
+            if remaining > directory.BATCH_AGENTS or (remaining and is_leaving):
                 parts.activations.crashes.report_survival(lease)
             await parts.activations.crashes.close()
             await parts.lease.give_up(self._revoke_s())
-            if waiting:
-                # Their senders resend parked messages until they know that the lease has ended.
-                # One that is here or in flight when the links close would have an unknown outcome.
-                parts.activations.lose_all()
-                await parts.migration_target.collect(waiting[0], self._group.machine.revision)
+            if is_leaving or has_parked:
+                parts.activations.lose_all()  # a parked message may have been sent again
+                await parts.migration_target.dismiss_senders()
 
     async def wait_stopped(self) -> None:
         """Wait until all work has ended. Call `be_quiet` first."""

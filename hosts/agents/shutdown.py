@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from quorate.core.tasks import cancel_and_wait, start_task
 from quorate.hosts.agents.migration.quiesce import HAND_OVER_S
 from quorate.hosts.model.departure import Phase
+from quorate.hosts.model.lifecycle import NO_MOVE, PAUSING
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 POLL_S: Final = 0.02
 TELLS_S: Final = 1.0
 """How long a stop waits for its last tells, even if the running work took all the time."""
+TURNS_S: Final = 1.0
+"""How long it then waits for the running turns of the agents that have not moved."""
 
 
 @dataclass(eq=False, repr=False)
@@ -57,10 +60,6 @@ class AgentShutdown:
             await asyncio.wait([self._early_move])
         await self.move(until - self._now())
         has_time = self._now() < until
-        binding = self.parts.migration.last_binding
-        if binding is not None and has_time and not departure.is_hurried:
-            # Until the others know of the last move, this host must forward their messages.
-            await self.parts.migration_target.collect(binding.name, binding.epoch)
         await handlers  # first, because they may wait for runs that no other host continues
         departure.advance(Phase.FINISHING_STEPS)
         if has_time:
@@ -116,6 +115,22 @@ class AgentShutdown:
 
         if self._early_move is None and not self._is_running and can_leave():
             self._early_move = start_task(self.context.loop, move(), name="move agents")
+
+    async def release_agents(self) -> None:
+        """Let the running turns end, and return all other messages for the agents' next hosts."""
+        activations = self.parts.activations
+        remaining = [agent for agent in activations.live.values() if not agent.anonymous]
+
+        def pause_and_check_turns() -> bool:
+            for agent in remaining:
+                if agent.move is NO_MOVE:  # also after a move that was abandoned meanwhile
+                    agent.advance_move(PAUSING)
+            return any(agent.alive and agent.has_turns for agent in remaining)
+
+        until = self._now() + min(TURNS_S, self._departure.left_s / 2)
+        await self._wait_while(pause_and_check_turns, until)
+        activations.lose_all()
+        await self.parts.lease.released.wait()
 
     async def wait_stopped(self) -> None:
         await cancel_and_wait([self._early_move] if self._early_move else [])

@@ -48,6 +48,9 @@ class HeraldWorkload(AgentWorkload):
     async def drain(self, client, host, within_s):
         return {"moved": await client.host.agents.drain(host, timeout=within_s)}
 
+    async def list_on(self, client, host):
+        return {"names": [agent.name for agent in await client.host.agents.list(host=host)]}
+
     async def undrain(self, client, host):
         await client.host.agents.undrain(host, timeout=agent_workload.CALL_S)
 

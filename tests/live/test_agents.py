@@ -270,6 +270,8 @@ async def stop(scene: StaleAgentScenario, host: str, number: int) -> None:
     at = time.monotonic()
     assert await asyncio.wait_for(scene.lab.terminate(host), AGAIN_S) == 0
     took_s = time.monotonic() - at
+    # The leader places the agents that were left to it, at the latest for an awaited list.
+    assert not (await scene.must("a", "list_on", host=host))["names"]
     now = await scene.where("")
     report(f"SIGTERM {number}", agents=before, took_s=round(took_s, 2), now=spread(now))
     assert host not in now.values()

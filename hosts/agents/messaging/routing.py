@@ -58,6 +58,7 @@ AGAIN_S: Final = 0.003
 """The first backoff: about how long a follower takes to learn of a new binding."""
 AGAIN_MAX_S: Final = 0.25
 CHECK_AGAIN_S: Final = 0.25
+ANSWERS_POLL_S: Final = 0.01
 ROUTE_KEPT_S: Final = 30.0
 IDLE_ROUTES_MAX: Final = 4096
 OVERTAKEN_NAMES_MAX: Final = 4096
@@ -103,6 +104,8 @@ class MessageRouter:
         self.on_flushed = self._flushes.on_flushed
         self._overtaken: dict[str, int] = {}
         """Name -> the message number up to which returned messages are not resent."""
+        self._closing: dict[str, int] = {}
+        """Host that is about to close its links -> the highest epoch that it may have had."""
         self._tasks = TaskSet(context.group.own_loop, "find an agent")
         self._stopped = False
         self._counts = dict.fromkeys(("local", "remote", "held", "flushes"), 0)
@@ -154,6 +157,9 @@ class MessageRouter:
                 self.came_back(target, message)
             except QuorateError as error:
                 self.end_badly(target, message, error)
+            return
+        if self._closing and 0 < epoch <= self._closing.get(host, 0):
+            self.came_back(target, message)  # this host has yet to learn of the next binding
             return
         if route is None or route.host != host:
             route = self.routes[target] = Route(host)
@@ -512,8 +518,17 @@ class MessageRouter:
         is_up = record.host == self._host_id or self._context.is_up(record.host)
         return is_up and self._directory.runs(record) and not self._envelopes.is_busy(record.host)
 
+    async def stop_sending_to(self, peer: str, epoch: int) -> None:
+        """Hold the messages for a stopping host, and wait for its answers to the earlier asks."""
+        if self._context.is_up(peer):
+            self._closing[peer] = epoch
+        until = self._clock() + 2 * FLUSH_TIMEOUT_S
+        while self._clock() < until and any(ask.peer == peer for ask in self.pending.values()):  # noqa: ASYNC110
+            await asyncio.sleep(ANSWERS_POLL_S)
+
     def on_peer_down(self, peer: str) -> None:
         """Drop the routes to a disconnected host. Messages that return later count as overtaken."""
+        self._closing.pop(peer, None)
         for name, route in list(self.routes.items()):
             if route.host == peer and route.asks == 0:
                 if not route.quiet:

@@ -20,6 +20,7 @@ from quorate.core.errors import Fenced, QuorateError, Timeout
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
 from quorate.core.tasks import start_task
+from quorate.hosts.model.departure import Phase
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
@@ -68,6 +69,8 @@ class Drain:
 
     def check(self, name: str) -> None:
         """Move an agent that was left to the leader, and raise `Fenced` for its activation."""
+        if self.parts.lease.is_leaving and self.context.departure.phase >= Phase.HANDING_OVER:
+            raise Fenced(f"the host of agent {name!r} is stopping")
         if self.leaves_dormant and name not in self.stranded:
             if name not in self._needed:
                 self._needed.add(name)

@@ -94,8 +94,6 @@ class MigrationSource:
         self.on_step: Callable[[str, str], None] = lambda name, step: None
         self._counts = dict.fromkeys(("moved", "stayed"), 0)
         self._stopped = False
-        self.last_binding: AgentRecord | None = None
-        """Where the last agent that left this host went."""
         self.context.group.requests.handle(MOVE, self._on_move)
 
     def is_moving(self, name: str) -> bool:
@@ -393,7 +391,6 @@ class MigrationSource:
         if self._moving.pop(name, None) is None:
             return
         self._counts["moved"] += 1
-        self.last_binding = record
         self.on_left(name, former.epoch, record.epoch)
         activation = self.parts.activations.take_away(name)
         waiting = [] if activation is None else activation.drop(LifecycleEvent.MOVED)

@@ -28,9 +28,12 @@ PREPARE: Final = "agent.prepare"
 COVER: Final = "agent.cover"
 FORGET: Final = "agent.forget"
 CONFIRM: Final = "agent.confirm"
+ALL_AGENTS: Final = ""
+"""The name in a `CONFIRM` from a host that is about to close its links."""
 ARRIVING_S: Final = 30.0
 """For this long after the preparation of a move, messages may still be following the agent."""
 CALL_TIMEOUT_S: Final = 5.0
+DISMISS_MIN_S: Final = 0.1
 
 
 @dataclass(eq=False, slots=True)
@@ -115,9 +118,25 @@ class MigrationTarget:
         )
         await asyncio.gather(*answers, return_exceptions=True)
 
+    async def dismiss_senders(self) -> None:
+        """Wait until the other hosts send nothing more here, and have the answers to their asks.
+
+        An ask that is unanswered when the links close would have an unknown outcome.
+        """
+        context = self.context
+        args = [ALL_AGENTS, context.group.machine.revision]
+        timeout_s = max(DISMISS_MIN_S, min(2 * FLUSH_TIMEOUT_S, context.departure.left_s))
+        peers = (host for host in context.members() if host != context.host_id)
+        ask = context.group.requests.ask
+        answers = (ask(host, CONFIRM, args, timeout_s) for host in peers if context.is_up(host))
+        await asyncio.gather(*answers, return_exceptions=True)
+
     def _on_confirm(self, peer: str, args: list[Any], reply: Reply) -> None:
         name, epoch = args
-        self._answer(self._confirm(str(name), int(epoch)), reply)
+        if name == ALL_AGENTS:
+            self._answer(self.router.stop_sending_to(peer, int(epoch)), reply)
+        else:
+            self._answer(self._confirm(str(name), int(epoch)), reply)
 
     async def _confirm(self, name: str, epoch: int) -> None:
         until = self.context.group.clock.monotonic() + FLUSH_TIMEOUT_S

@@ -310,9 +310,63 @@ def test_injected_bug_a_host_that_stops_forwarding_too_soon(tmp_path, monkeypatc
         pass
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(MigrationTarget, "collect", skip)
+    monkeypatch.setattr(MigrationTarget, "dismiss_senders", skip)
     assert not all(calls_hold(tmp_path, seed) for seed in range(1, 11))
     assert "calls failed" in capsys.readouterr().out
+
+
+class Till(quorate.Agent):
+    async def sell(self):
+        total = await self.state.get("total", default=0) + 1
+        await self.state.put("total", total)
+        return total
+
+
+@asynccontextmanager
+async def sales_at_a_follower(**settings):
+    """Yield a cluster, the follower that has the tills, and the follower that calls them."""
+    async with VirtualCluster.local(3, **settings) as cluster:
+        for host in cluster.hosts.values():
+            host.agents.register(Till)
+            await host.agents.ready(30)
+        await wait(1)
+        leader = await cluster.leader()
+        follower, caller = (host for host in cluster.hosts.values() if host is not leader)
+        await leader.agents.drain(caller.id, timeout=30)
+        hints = {"host": follower.id}
+        tills = [await caller.agents.start(Till, f"till:{n}", hints=hints) for n in range(3)]
+        totals = {till: [] for till in tills}
+        is_open = True
+
+        async def sell(till):
+            while is_open:
+                totals[till].append(await till.options(timeout=30).sell())
+
+        selling = asyncio.gather(*map(sell, tills * 2))
+        yield cluster, follower, caller
+        is_open = False
+        assert not await leader.agents.list(host=follower.id)
+        await selling
+        for seen in totals.values():
+            assert sorted(seen) == list(range(1, len(seen) + 1))
+
+
+async def test_no_call_fails_if_the_agents_have_not_moved_by_the_deadline():
+    async with sales_at_a_follower(drain_timeout_s=0.05) as (cluster, follower, _):
+        for machine in cluster.world.machines.values():
+            machine.disk.model.latency_min_s = machine.disk.model.latency_max_s = 0.1
+        await wait(0.3)
+        await cluster.stop_host(follower)
+
+
+async def test_no_call_fails_if_its_host_has_not_learned_of_the_moves():
+    async with sales_at_a_follower() as (cluster, follower, caller):
+        directory = caller.runtime.agents.parts.directory
+        outdated = {agent.name: directory.lookup(agent.name) for agent in caller.agents.list()}
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(directory, "lookup", outdated.get)
+            patch.setattr(directory, "runs", lambda _: True)
+            await cluster.stop_host(follower)
 
 
 @pytest.mark.parametrize("size", [3, 5])
