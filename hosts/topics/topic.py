@@ -389,7 +389,7 @@ class TopicWatch(PublicApi, Generic[T]):
         """Process the messages of a consumer group, one at a time, until this call is cancelled.
 
         Cancelling hands the current message back without counting the attempt. When the host or
-        client stops, a running handler gets 5 s to finish before it is cancelled. If the group has
+        client stops, a running handler gets as long to finish as a job does. If the group has
         missed dropped messages, this logs a warning and continues.
 
         Args:
