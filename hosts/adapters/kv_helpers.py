@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from random import random
 from typing import Any, TypeVar
 from urllib.parse import quote
 
 import quorate
 from quorate import UsageError
+from quorate.core.retry import OutcomeTracker  # tidy-ok: one mechanism decides every outcome
 
 T = TypeVar("T")
 
@@ -42,15 +42,9 @@ def check_ttl(ttl: object, unit_s: int = 1, unit: str = "seconds") -> None:
         raise UsageError(f"ttl must be from 0.5 s to 100 years, as a number of {unit}, not {ttl!r}")
 
 
-@contextmanager
-def after_writes(has_written: object = True) -> Generator[None]:
+def after_writes(has_written: object = True) -> OutcomeTracker:
     """Keep an error from saying that nothing changed, if the operation has made a write."""
-    try:
-        yield
-    except quorate.QuorateError as error:
-        if has_written and error.outcome == "not_applied":
-            error.outcome = "unknown"
-        raise
+    return OutcomeTracker(may_be_applied=bool(has_written))
 
 
 def transactions(

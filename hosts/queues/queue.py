@@ -40,7 +40,7 @@ from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
 from quorate.core.machine.large_values import is_reference
 from quorate.core.pagination import PAGE_ROWS, Page, Pages
-from quorate.core.retry import Retry, retry_of
+from quorate.core.retry import OutcomeTracker, Retry, retry_of
 from quorate.core.typed import V, check_type
 from quorate.core.value_checks import zero_if_passed
 from quorate.hosts.agents.activation.activation import activation_of
@@ -345,6 +345,7 @@ class Queue(Generic[V]):
             for id_, data in jobs
         ]
         unsent, added, known = chunks(stored, options), 0, dict[str, View]()
+        outcome = OutcomeTracker()
 
         async def attempt(left_s: float) -> None:
             nonlocal added
@@ -361,22 +362,23 @@ class Queue(Generic[V]):
                     raise reuse_error(f"queue {self.name!r}", named)
                 known.update((job["id"], job) for job in existing)
                 added += count
+                outcome.may_be_applied = added > 0
                 unsent[0] = chunk[count:]
                 if unsent[0]:
                     raise checks.full(self.name, f"only {added} of {len(jobs)} jobs were put")
                 del unsent[0]
 
         try:
-            await self._transport.once.again(attempt, **change)
-            return [
-                await self._stored_job(known[id_], options, change.get("timeout"))
-                if id_ in known
-                else Job(self._ref, {"id": id_, "data": data, "key": options.key})
-                for id_, data in jobs
-            ]
+            with outcome:
+                await self._transport.once.again(attempt, **change)
+                return [
+                    await self._stored_job(known[id_], options, change.get("timeout"))
+                    if id_ in known
+                    else Job(self._ref, {"id": id_, "data": data, "key": options.key})
+                    for id_, data in jobs
+                ]
         except QuorateError as error:
             if added:
-                error.outcome = "unknown"
                 vars(error)["request_id"] = named
                 error.add_note(f"the first {added} jobs were added, with request_id={named!r}")
             raise
@@ -632,12 +634,8 @@ class Queue(Generic[V]):
         total, after = 0, start
         with write_in_flight():
             while after is not None:
-                try:
+                with OutcomeTracker(may_be_applied=total > 0):
                     count, after = await self._jobs.purge(left_s, self.name, status, after, delete)
-                except (Unavailable, LockLost) as error:
-                    if total:
-                        error.outcome = "unknown"
-                    raise
                 total += count
         return total
 
@@ -728,18 +726,15 @@ async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: floa
     total, after = 0, ""
     # The count ends the loop while jobs keep failing. With a revision, those are only skipped.
     left = sys.maxsize if revision else (await queue.describe(timeout=timeout))["failed"]
-    try:
+    with OutcomeTracker() as outcome:
         while left and after is not None:
             page = await queue.list(status="failed", after=after, limit=min(left, RETRIES_AT_ONCE))
             left, after = left - len(page), page.after
             ends = await asyncio.gather(*map(retry, page), return_exceptions=True)
             total += ends.count(True)
+            outcome.may_be_applied = total > 0
             if errors := [end for end in ends if isinstance(end, BaseException)]:
                 raise errors[0]
-    except (Unavailable, LockLost) as error:
-        if total:
-            error.outcome = "unknown"
-        raise
     return total
 
 
