@@ -405,11 +405,10 @@ async def stop(call: Call, request: StopAgent) -> Stopped:
     Its state is deleted unless its class sets `keep_state`, and the agents that depend on it also
     stop. Returns 404 if the agent does not exist.
     """
-    name, stop = request.name, call.host.agents._stop  # pyright: ignore[reportPrivateUsage]
+    name = request.name
     try:
-        existed = await call.host.runtime.group.once.again(
-            lambda left_s: stop(name, request.reason, left_s, call.request_id, request.life or 0),
-            **call.change,
+        existed = await call.host.agents.stop_incarnation(
+            name, request.life or 0, request.reason, call.timeout, call.request_id
         )
     except NotFound:  # only the condition raises it
         raise Refused(f"agent {name!r} was stopped and started again; nothing was done") from None

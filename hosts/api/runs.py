@@ -8,7 +8,6 @@ from __future__ import annotations
 import time
 from argparse import Namespace
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -490,13 +489,15 @@ async def cancel(call: Call, request: SeenRun) -> CancelledRun:
 
     If the run has already ended, `already_ended` is true and only its failed undos are retried.
     """
+    from quorate.hosts.agents.runs.run import require_etag
+
     run, once = await find(call, request), call.host.runtime.group.once
     ended = run.status in ("done", "failed", "cancelled")
     if call.request_id is not None:  # A repeated request gets the first response.
         ended = await once.first(f"run.cancel\0{run.id}", call.request_id, ended, call.timeout)
 
     async def work(timeout: float) -> bool:
-        await once.again(partial(run._cancel, request.etag), **call.change)  # pyright: ignore[reportPrivateUsage]
+        await require_etag(run, request.etag).cancel(**call.change)
         return ended
 
     return CancelledRun(run.id, await unless_finished(call, f"run.cancelled\0{run.id}", work))
@@ -519,9 +520,9 @@ async def retry(call: Call, request: RetryRun) -> Id:
     A failed, cancelled or suspended run repeats the step that failed and those that were undone.
     Returns 409 if the run is running or done.
     """
-    run = await find(call, request)
-    attempt = partial(run._retry, request.step, call.request_id or "", request.etag)  # pyright: ignore[reportPrivateUsage]
-    await call.host.runtime.group.once.again(attempt, **call.change)
+    from quorate.hosts.agents.runs.run import require_etag
+
+    await require_etag(await find(call, request), request.etag).retry(request.step, **call.change)
     return Id(request.id)
 
 

@@ -134,7 +134,7 @@ class Agents(PublicApi):
         ```
     """
 
-    _quorate_hidden = "given given_now"
+    _quorate_hidden = "given given_now stop_incarnation"
 
     def __init__(
         self,
@@ -542,17 +542,26 @@ class Agents(PublicApi):
             UsageError: An argument is invalid.
             Unavailable: The cluster did not answer in time.
         """
+        return await self.stop_incarnation(name, 0, reason, timeout, request_id, retry)
+
+    async def stop_incarnation(
+        self,
+        name: str,
+        life: int,
+        reason: str,
+        timeout: float | None,
+        request_id: str | None,
+        retry: Retry | int | None = None,
+    ) -> bool:
+        """Like `stop`, but raise `NotFound` if the agent has another `life`. 0 matches any."""
         self._until(timeout)
         once = self._group.once
         request = once.name(request_id, retry)
-
-        def attempt(left_s: float) -> Awaitable[bool]:
-            return self._stop(name, reason, left_s, request)
-
+        attempt = partial(self._stop, name, life, reason, request)
         return await once.again(attempt, timeout=timeout, request_id=request, retry=retry)
 
     async def _stop(
-        self, name: str, reason: str, left_s: float, request: str | None, life: int = 0
+        self, name: str, life: int, reason: str, request: str | None, left_s: float
     ) -> bool:
         until = self._now() + left_s
         await self._calls.guaranteed.release_before_stop(name, until)
