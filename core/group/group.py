@@ -30,6 +30,7 @@ from quorate.core.errors import (
 )
 from quorate.core.fence import current_fence
 from quorate.core.group import wait_queue
+from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.crash_suspect_lock import CrashIsolation
@@ -59,7 +60,6 @@ UPKEEP_TIMEOUT_S = 5.0
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-STATE_POLL_S = 0.02
 HEDGE_AFTER_S = 0.3
 
 
@@ -108,7 +108,8 @@ class Group:
         """Whether background work waits until an operator resumes this restored cluster."""
         self.lacks_state = False
         """Whether this host began with an empty folder, and has never had the group's state."""
-        self._first_revision = 0
+        self._caught_up_revision = 0
+        self._progress = AppliedSignal(self.own_loop.create_future)
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()
@@ -249,7 +250,9 @@ class Group:
             if self.broken is not None:
                 raise self.broken
             if self.lacks_state:
-                self.lacks_state, self._first_revision = False, self.machine.revision
+                self.lacks_state = False
+                self._caught_up_revision = self.machine.revision
+                self._progress.notify()
         elif level != "local":
             raise UsageError(f"level must be 'linearizable' or 'local', not {level!r}")
         return self.machine
@@ -262,15 +265,15 @@ class Group:
             return query(self.machine, *args)
         return query(await self.read_point(level, timeout), *args)
 
-    async def first_revision(self) -> int:
+    async def wait_caught_up(self) -> int:
         """Wait until this host has the group's state, and return the revision that it had then.
 
-        A watch that began earlier starts there, or it would deliver the group's history as new.
+        Raises `Stopped`. See `watch.AFTER_CATCH_UP`.
         """
         while self.lacks_state:
             self.check_running()
-            await asyncio.sleep(STATE_POLL_S)
-        return self._first_revision
+            await self._progress.wait()
+        return self._caught_up_revision
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         """Watch for changes from revision `first`, or from now if it is None."""
@@ -409,6 +412,7 @@ class Group:
     def on_applied(self, index: int, term: int, applied: list[tuple[int, int, Any]]) -> None:
         if applied:
             self.submitter.on_applied(index, term, applied)
+            self._progress.notify()  # a host that bootstraps the group needs no read to catch up
             if self.reads.is_held:
                 self._release_if_raised()
             if self.remote_results.waiting:
@@ -476,6 +480,7 @@ class Group:
         self.timers.stop()
         self.subscriptions.stop()
         self.versions.switched.stop()
+        self._progress.stop()
 
     def statistics(self) -> dict[str, object]:
         return {

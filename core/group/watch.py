@@ -7,7 +7,7 @@ history raises `Compacted`, unless the host has recorded that none of it concern
 
 from __future__ import annotations
 
-from typing import Any, Generic, Literal, NamedTuple, Protocol, Self, cast
+from typing import Any, Final, Generic, Literal, NamedTuple, Protocol, Self, cast
 
 from quorate.core import codec, typed
 from quorate.core.errors import QuorateError, Unreadable, UsageError
@@ -61,6 +61,13 @@ class Event(NamedTuple, Generic[V]):
     meta: Any
 
 
+AFTER_CATCH_UP: Final = -1
+"""The start of a watch "from now" on a host that lacks the group's state.
+
+`Group.wait_caught_up` gives the real start. An earlier one would deliver the history as new.
+"""
+
+
 class WatchSource(Protocol):
     """The part of `Group` that this module uses."""
 
@@ -72,7 +79,7 @@ class WatchSource(Protocol):
     @property
     def machine(self) -> Machine: ...
     def check_running(self) -> None: ...
-    async def first_revision(self) -> int: ...
+    async def wait_caught_up(self) -> int: ...
 
 
 def first_revision(after: int | None, from_revision: int | None) -> int | None:
@@ -129,8 +136,7 @@ class Watch(PublicApi, Generic[V]):
         self._large = large
         self._begin(space, prefix, from_revision, group.machine.revision)
         self._group = group
-        self._first = self._next
-        self._lacks_start = from_revision is None and group.lacks_state
+        self._first = AFTER_CATCH_UP if from_revision is None and group.lacks_state else self._next
         namespace = namespace if space == "kv" else None
         self._kinds, self._namespace, self._prefix = f"{space}.", namespace, prefix
         self._subscribe = lambda: group.subscriptions.under(space, prefix, namespace)
@@ -179,9 +185,9 @@ class Watch(PublicApi, Generic[V]):
         group = self._group
         if group.broken is not None:
             raise group.broken
-        if self._lacks_start:
-            self._next = max(self._next, await group.first_revision() + 1)
-            self._lacks_start = False
+        if self._first == AFTER_CATCH_UP:
+            self._first = await group.wait_caught_up() + 1
+            self._next = max(self._next, self._first)
         group.machine.check_cursor(self._first)
         if self._next <= group.machine.revision:
             await group.history.take_turn(self._read_page)

@@ -20,6 +20,7 @@ from quorate.core.error_logging import Cause
 from quorate.core.errors import UsageError
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
 from quorate.core.group.leases import Lease
+from quorate.core.group.watch import AFTER_CATCH_UP
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
 from quorate.core.version import SAFE_DEFAULTS_VERSION
@@ -32,7 +33,6 @@ from quorate.hosts.topics.consumers import ALONE_S, BATCH_MESSAGES_MAX, Consumer
 from quorate.hosts.topics.group_index import GroupIndex
 from quorate.hosts.topics.message_index import Log, Logs, Waiter
 from quorate.hosts.topics.rows import Row
-from quorate.hosts.topics.watch import NOT_KNOWN
 
 ROUND_WRITES: Final = 56
 """A transaction has about this many writes for claims, and as many for finished messages."""
@@ -212,8 +212,8 @@ class GroupConsumer(Consumers):
         return await self.background.write(plan.compares, plan.writes + ends, plan.otherwise + ends)
 
     async def _create(self, log: Log) -> None:
-        if self.first == NOT_KNOWN:
-            self.first = rows.behind(await self.background.group.first_revision())
+        if self.first == AFTER_CATCH_UP:
+            self.first = rows.behind(await self.background.group.wait_caught_up())
         first = log.last if self.first is None else self.first
         restart_key = rows.key_of(rows.RESTART, self._id)
         if restart := rows.get(self.background.group.machine, restart_key):

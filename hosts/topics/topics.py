@@ -16,6 +16,7 @@ from weakref import WeakValueDictionary
 
 from quorate.core import codec
 from quorate.core.group.leases import Lease
+from quorate.core.group.watch import AFTER_CATCH_UP
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.retry import Retry
 from quorate.hosts.model.context import AgentContext
@@ -41,7 +42,7 @@ from quorate.hosts.topics.routing import Router
 from quorate.hosts.topics.stateless_workers import StatelessWorkers
 from quorate.hosts.topics.system_events import SystemEvents
 from quorate.hosts.topics.unsequenced import UnsequencedMessages
-from quorate.hosts.topics.watch import NOT_KNOWN, Place, Reader
+from quorate.hosts.topics.watch import Place, Reader
 
 PAGE_TOPICS: Final = 16
 
@@ -132,7 +133,7 @@ class Topics:
             self.declared.events()
         machine = self._group.machine
         if place is None and self._group.lacks_state:
-            return NOT_KNOWN, {}
+            return AFTER_CATCH_UP, {}
         if place is None:
             return rows.behind(machine.revision), self.unsequenced.ends(topic)
         # "The oldest message" is fixed now, so that the watch notices later drops.

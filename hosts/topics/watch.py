@@ -15,6 +15,7 @@ from typing import Final
 
 from quorate.core.errors import Compacted, Unavailable, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.watch import AFTER_CATCH_UP
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
@@ -28,8 +29,6 @@ BREATH_MESSAGES: Final = 256
 BATCH_COST_EVENTS: Final = 1024
 """The cost of delivering that many messages, or of one search for a matching subject."""
 Place = tuple[int, dict[str, int]]
-NOT_KNOWN: Final = -1
-"""The position of the next message, on a host that has yet to get the group's state."""
 
 
 def place_of(cursor: object) -> Place:
@@ -68,8 +67,8 @@ class Reader:
 
     async def next(self) -> Row:
         """Return the next message. Cancelling consumes nothing. Raises `Compacted`, `Stopped`."""
-        if self.position == NOT_KNOWN:
-            self.position = rows.behind(await self._group.first_revision())
+        if self.position == AFTER_CATCH_UP:
+            self.position = rows.behind(await self._group.wait_caught_up())
         if not self._count % BREATH_MESSAGES:
             await self._group.history.take_turn(lambda: BATCH_COST_EVENTS)
         self._count += 1
