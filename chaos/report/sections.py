@@ -143,25 +143,44 @@ def latency_section(record: RunData, cells: Grid) -> Markup:
     )
 
 
-def who_section(record: RunData, cells: Grid) -> Markup:
+def _absences(record: RunData, load_s: float) -> dict[str, list[tuple[float, float]]]:
+    """Return the intervals in which each host was down or paused."""
     absences: dict[str, list[tuple[float, float]]] = defaultdict(list)
-    load_s = max((call.last for call in record.calls if not call.final), default=0.0)
     for frame in fault_facts.film(record.faults, load_s):
         for host, condition in frame.hosts.items():
-            absences[host] += [(frame.begin, frame.end)] * (condition in fault_facts.ABSENT)
+            if condition in fault_facts.ABSENT:
+                absences[host].append((frame.begin, frame.end))
+    return absences
+
+
+def _availability(
+    cells: Sequence[chart_data.Cell], absent_s: float, load_s: float
+) -> tuple[float, str]:
+    """Return the availability of one strip, and how it was computed."""
+    ok = sum(cell.ok for cell in cells)
+    answered = sum(cell.answered for cell in cells)
+    share = ok / max(1, answered)
+    reason = f"{units.count(ok)} of {units.many(answered, 'call')} acknowledged"
+    if absent_s:
+        share *= 1 - absent_s / load_s
+        reason += f", and down or paused for {units.seconds(absent_s)}"
+    return share, reason
+
+
+def who_section(record: RunData, cells: Grid) -> Markup:
+    load_s = max((call.last for call in record.calls if not call.final), default=0.0)
+    absences = _absences(record, load_s)
     calls = [call for call in record.calls if call.f != "conflicts"]
     rows = chart_data.availability(calls, cells, absences)
-
-    def summary(row: chart_data.Row) -> tuple[float, str]:
-        ok, answered = sum(c.ok for c in rows[row]), sum(c.answered for c in rows[row])
-        absent_s = sum(end - begin for begin, end in absences[row[0]])
-        share = ok / max(1, answered) * (1 - (absent_s and absent_s / load_s))
-        why = f"{units.count(ok)} of {units.many(answered, 'call')} acknowledged"
-        why += f", and down or paused for {units.seconds(absent_s)}" if absent_s else ""
-        return share, f" Lowest availability: {row[0]} · {row[1]}, {units.percent(share)} ({why})."
-
+    shares: list[tuple[float, str, str, str]] = []
+    for (host, level), strip in rows.items():
+        absent_s = sum(end - begin for begin, end in absences[host])
+        share, reason = _availability(strip, absent_s, load_s)
+        shares.append((share, host, level, reason))
     caption = "Each strip shows one host and level, filled to the share of acknowledged calls."
-    caption += min(map(summary, rows), default=(0, ""))[1]
+    if shares:
+        share, host, level, reason = min(shares)
+        caption += f" Lowest availability: {host} · {level}, {units.percent(share)} ({reason})."
     if len(rows) > availability_strips.ROWS_MAX:
         caption += f" Drawn: {availability_strips.ROWS_MAX} of {len(rows)} strips."
     chart = figure(
