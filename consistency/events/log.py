@@ -494,9 +494,14 @@ class EventLog:
             The state after the last included event.
 
         Raises:
-            UsageError: `initial` cannot be stored, or `at` is invalid.
+            UsageError: `initial` cannot be stored, `at` is invalid, or `fold_version` has no
+                `name`.
             Unavailable: The read level could not be satisfied before the deadline.
         """
+        if fold_version is not None and not name:
+            raise UsageError(
+                f"fold_version={fold_version!r} needs name=, which identifies the fold"
+            )
         how = self._how(level, session, timeout)
         target = await self._target(None if at == "latest" else at, how)
         return await self._fold_runner.rebuild(

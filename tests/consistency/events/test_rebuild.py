@@ -111,7 +111,7 @@ async def test_a_late_event_is_folded_in_its_place(cluster: LogHosts, /) -> None
     assert (await a.rebuild(total, EMPTY, at=stamp, **NAMED))["order"] == after["order"]
 
 
-@pytest.mark.parametrize("options", [{}, {"name": "sum"}, {"fold_version": 1}])
+@pytest.mark.parametrize("options", [{}, {"name": "sum"}])
 async def test_a_fold_without_a_name_and_a_version_has_no_snapshots(
     cluster: LogHosts, /, options: dict[str, Any]
 ) -> None:
@@ -127,6 +127,12 @@ async def test_a_fold_without_a_name_and_a_version_has_no_snapshots(
     prices["tea"] = 3
     assert await a.rebuild(spend, 0, **options) == 60
     assert cluster.ports["a"].snapshot_keys == []
+
+
+@pytest.mark.parametrize("name", [None, ""])
+async def test_a_fold_version_without_a_name_is_refused(cluster: LogHosts, /, name: Any) -> None:
+    with pytest.raises(UsageError, match="fold_version=0 needs name="):
+        await cluster.open()[0].rebuild(total, EMPTY, name=name, fold_version=0)
 
 
 async def test_a_changed_fold_is_not_fed_an_old_state(cluster: LogHosts, /) -> None:
