@@ -11,7 +11,7 @@ import sys
 from typing import Any, Final, cast
 
 
-class Backport(asyncio.Timeout):  # pyright: ignore[reportGeneralTypeIssues]
+class BackportedTimeout(asyncio.Timeout):  # pyright: ignore[reportGeneralTypeIssues]
     """Ignores the requests for cancellation from before its creation."""
 
     def __init__(self, seconds: float | None) -> None:
@@ -26,5 +26,5 @@ class Backport(asyncio.Timeout):  # pyright: ignore[reportGeneralTypeIssues]
             raise TimeoutError from exc_val
 
 
-time_limit: Final = asyncio.timeout if sys.version_info >= (3, 11, 3) else Backport  # noqa: TID251
+time_limit: Final = BackportedTimeout if sys.version_info < (3, 11, 3) else asyncio.timeout  # noqa: TID251
 """Returns a context manager that raises `TimeoutError` after this many seconds."""

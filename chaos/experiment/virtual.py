@@ -310,13 +310,13 @@ class _VirtualRun(ExperimentRun):
         return super()._summary(history, evaluated, per_s)
 
 
-def _injected(plant: str | None) -> AbstractContextManager[None]:
-    if not plant:
+def _injected(bug: str | None) -> AbstractContextManager[None]:
+    if not bug:
         return nullcontext()
-    if plant in FOLDER_BUGS:
-        return changed(FOLDER_BUGS[plant])
+    if bug in FOLDER_BUGS:
+        return changed(FOLDER_BUGS[bug])
     simulated = {mutant.name: mutant for mutant in virtual_mutants()}
-    return (simulated.get(plant) or live_mutant(plant)[0]).injected()
+    return (simulated.get(bug) or live_mutant(bug)[0]).injected()
 
 
 def run_virtual(

@@ -69,7 +69,7 @@ class LocalParties:
 
 
 @dataclass
-class Overflow:
+class OverflowWaiters:
     """The claims of one process that wait for room in a full queue. Only the first checks it."""
 
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -91,7 +91,7 @@ class Claims:
         self.gatherings: dict[tuple[str, int], LocalParties] = {}
         self.last_sharers: dict[str, tuple[int, asyncio.Future[None]]] = {}
         """By lock, the revision and the wait of the last local sharer to join the queue."""
-        self.overflow = WeakValueDictionary[tuple[str, str], Overflow]()
+        self.overflow = WeakValueDictionary[tuple[str, str], OverflowWaiters]()
         """By kind and name."""
         self.ttl_s = ttl_s
         self.group = group
@@ -315,7 +315,8 @@ class Claim:
     async def _request_when_room(self, outcome: OutcomeTracker) -> results.Result:
         """Wait, without commits, until a full queue has room. Then try to join it."""
         assert self._lease is not None
-        overflow, checks = self._claims.overflow.setdefault((self.kind, self.name), Overflow()), 0
+        overflow = self._claims.overflow.setdefault((self.kind, self.name), OverflowWaiters())
+        checks = 0
         async with overflow.turn:
             while overflow.room <= 0:
                 if self._lease.lost:

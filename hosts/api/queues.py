@@ -62,13 +62,13 @@ class OneJob(OneQueue):
     id: Annotated[str, "The job ID"]
 
 
-class SeenJob(OneJob):
+class JobAtRevision(OneJob):
     revision: Annotated[Count | None, "Return 409 if the job has changed since this revision"] = (
         None
     )
 
 
-class SeenJobs(OneQueue):
+class QueueAtRevision(OneQueue):
     revision: Annotated[Count | None, "Skip the jobs that have changed since this revision"] = None
 
 
@@ -106,8 +106,8 @@ async def _job(call: Call, request: OneJob) -> handles.Job[Any]:
     return await call.host.queue(request.name).get(request.id, timeout=call.timeout)
 
 
-async def _change_seen(
-    call: Call, request: SeenJob, verb: str, change: Callable[..., Awaitable[None]]
+async def _if_unchanged(
+    call: Call, request: JobAtRevision, verb: str, change: Callable[..., Awaitable[None]]
 ) -> None:
     """Call a method of `Jobs` on the condition that the job has not changed."""
     from quorate.hosts.queues.job import revision_of
@@ -372,7 +372,7 @@ async def delete(call: Call, request: OneQueue) -> Named:
     return Named(request.name)
 
 
-class PurgeJobs(SeenJobs):
+class PurgeJobs(QueueAtRevision):
     status: Annotated[Literal[Status, "all"], "The status of the jobs to delete"] = "waiting"
 
 
@@ -529,13 +529,13 @@ async def get(call: Call, request: OneJob) -> StoredJob:
     client="jobs.retry",
     command=Command("queue retry", show="{id} is requeued"),
 )
-async def retry(call: Call, request: SeenJob) -> Id:
+async def retry(call: Call, request: JobAtRevision) -> Id:
     """Requeue a failed job.
 
     This resets its attempt count. Returns 409 if the job's status is not `failed`.
     """
     if request.revision:
-        await _change_seen(
+        await _if_unchanged(
             call, request, "retry", partial(call.host.runtime.queues.retry, request_id="")
         )
     else:
@@ -553,7 +553,7 @@ class RetriedJobs(Struct):
     command=Command("queue retry-failed", show="jobs requeued: {retried}"),
     missing={"python": "Call `Job.retry` on the jobs that `Queue.list` returns."},
 )
-async def retry_failed(call: Call, request: SeenJobs) -> RetriedJobs:
+async def retry_failed(call: Call, request: QueueAtRevision) -> RetriedJobs:
     """Requeue all failed jobs.
 
     The call is not atomic. After an error, repeat it to requeue the remaining jobs.
@@ -571,14 +571,14 @@ async def retry_failed(call: Call, request: SeenJobs) -> RetriedJobs:
     client="jobs.cancel",
     command=Command("queue cancel", show="{id} is cancelled, unless it was done or missing"),
 )
-async def cancel(call: Call, request: SeenJob) -> Id:
+async def cancel(call: Call, request: JobAtRevision) -> Id:
     """Remove a job from the queue.
 
     Without `revision`, a job that is done or missing is ignored. The result of a worker that has
     the job is rejected.
     """
     if request.revision:
-        await _change_seen(call, request, "cancel", call.host.runtime.queues.cancel)
+        await _if_unchanged(call, request, "cancel", call.host.runtime.queues.cancel)
     else:
         with suppress(NotFound):
             await (await _job(call, request)).cancel(**call.change)

@@ -464,7 +464,7 @@ async def send(call: Call, request: Send) -> Id:
     return Id(request.id)
 
 
-class SeenRun(OneRun):
+class RunWithEtag(OneRun):
     etag: Annotated[str, "Return 409 unless the run's timeline still has this `etag`"] = ""
 
 
@@ -484,7 +484,7 @@ def _show_cancelled(body: Any, args: object) -> str:
     client="run.cancel",
     command=Command("run cancel", "id --etag", show=_show_cancelled),
 )
-async def cancel(call: Call, request: SeenRun) -> CancelledRun:
+async def cancel(call: Call, request: RunWithEtag) -> CancelledRun:
     """Cancel a run and undo its steps.
 
     If the run has already ended, `already_ended` is true and only its failed undos are retried.
@@ -503,7 +503,7 @@ async def cancel(call: Call, request: SeenRun) -> CancelledRun:
     return CancelledRun(run.id, await unless_finished(call, f"run.cancelled\0{run.id}", work))
 
 
-class RetryRun(SeenRun):
+class RetryRun(RunWithEtag):
     step: Annotated[str, "The step from which to retry"] = ""
 
 

@@ -32,7 +32,7 @@ async def wait_for_computation(host):
 
 
 async def wait_for_lock(host):
-    async with host.lock("door"), host.lock("door", timeout=1):
+    async with host.lock("ledger"), host.lock("ledger", timeout=1):
         pass
 
 
@@ -56,7 +56,7 @@ def test_only_a_cancellation_from_outside_stays_one(is_cancelled):
     async def main():
         await fail_a_task_group()
         with pytest.raises(asyncio.CancelledError if is_cancelled else TimeoutError):
-            async with timeouts.Backport(0):
+            async with timeouts.BackportedTimeout(0):
                 if is_cancelled:
                     asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
                 await asyncio.Event().wait()

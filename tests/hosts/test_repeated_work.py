@@ -569,7 +569,7 @@ async def test_a_retried_body_reads_afresh_after_its_last_step():
 
 
 async def listed(host, source):
-    """Return the names of the orders."""
+    """Return the keys, names or IDs that a source lists."""
     match source:
         case "kv":
             return [row.key async for row in host.kv.range("order", limit=2)]

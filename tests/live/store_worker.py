@@ -73,10 +73,10 @@ class Worker:
 
 
 async def main(parts: dict[str, Any]) -> None:
-    if parts["plant"]:
+    if parts["bug"]:
         from quorate.chaos.mutants import catalogue
 
-        catalogue.apply(parts["plant"])
+        catalogue.apply(parts["bug"])
     async with Host(**parts["host"]) as host:
         await host.ready(200)
         worker = Worker(host, parts["run"])

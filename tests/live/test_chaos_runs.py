@@ -40,7 +40,7 @@ RATES = {"register": 8, "sessions": 1, "crdts": 8, "agents": 5}
 """Half the default rates, which `make soak-matrix` uses."""
 OPERATIONS_MIN = 500
 """Of a whole run. How many a second they are says how busy the machine is."""
-pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
 @pytest.mark.parametrize(("workload", "nemesis"), PAIRS)

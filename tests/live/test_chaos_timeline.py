@@ -12,7 +12,7 @@ import pytest
 
 from tests.chaos.report.support import parse
 
-pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 TEST = """
 import pytest
 

@@ -19,7 +19,7 @@ from quorate.chaos.experiment.examples import copy_example, examples
 from tests.chaos.experiment.test_user_code import DEPOSITS, WALLETS, write
 
 RUN_S = 300
-pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
 def check_holds(file: Path) -> None:

@@ -18,7 +18,7 @@ expect = ["no acknowledged write is lost"]
 insert = "eventual"
 value_bytes = 50_000
 """
-pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
 @pytest.mark.parametrize("is_enforced", [True, False])

@@ -21,7 +21,7 @@ expect = ["no acknowledged write is lost"]
 [[operations]]
 insert = "eventual"
 """
-pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("laboratory")]
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("chaos")]
 
 
 def test_ctrl_c_stops_every_process_and_keeps_the_results(tmp_path: Path) -> None:

@@ -48,11 +48,11 @@ class Town:
         self.dumps: dict[str, dict[str, Any]] = {}
         self.ready: set[str] = set()
 
-    async def start(self, host: str, plant: str = "") -> None:
+    async def start(self, host: str, bug: str = "") -> None:
         self.runs += 1
         parts = {
             "run": self.runs,
-            "plant": plant,
+            "bug": bug,
             "host": {
                 "host_id": host,
                 "data": str(self.folder / host),
@@ -224,7 +224,7 @@ async def test_the_check_finds_a_host_that_forgot(tmp_path: Path) -> None:
         for host in HOSTS:
             await town.kill(host)
         for host in HOSTS:
-            await town.start(host, plant="stores-dropped-at-start")
+            await town.start(host, bug="stores-dropped-at-start")
         await town.until(lambda: len(town.ready) == 3, "not everybody came back")
         await town.converge()
         with pytest.raises(AssertionError, match="lost"):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextvars import Context, copy_context
 from typing import Any
 
-from quorate.hosts.agents.runs.replay import stand_ins
+from quorate.hosts.agents.runs.replay import asyncio_patch
 
 Callback = Callable[..., object]
 
@@ -38,7 +38,7 @@ class ReadyCallback:
 
 
 class LoopPatch:
-    """Methods and a task factory that can stand in for those of a loop, along with `stand_ins`.
+    """Methods and a task factory that can replace those of a loop, along with `asyncio_patch`.
 
     Args:
         loop: The application's loop.
@@ -61,7 +61,7 @@ class LoopPatch:
         self.factory, self.installed = loop.get_task_factory(), True
         attributes.update(self._methods)
         loop.set_task_factory(self._create_task)
-        stand_ins.install(self)
+        asyncio_patch.install(self)
 
     def remove(self) -> None:
         """Restore the loop, but leave what other code has installed there meanwhile."""
@@ -74,7 +74,7 @@ class LoopPatch:
             if attributes.get(name) is method:
                 del attributes[name]
         attributes.update(self._shadowed)
-        stand_ins.remove(self)
+        asyncio_patch.remove(self)
 
     def plain(self, name: str) -> Any:
         """Return the method that the loop has without these hooks."""

@@ -15,7 +15,7 @@ _LOOPS: Final = (
     "asyncio.",
     "opentelemetry.instrumentation.asyncio",
     "quorate.chaos.virtual.loop",
-    "quorate.hosts.agents.runs.replay.stand_ins",
+    "quorate.hosts.agents.runs.replay.asyncio_patch",
 )
 _INTERNAL: Final = ("quorate.core.", "quorate.consistency.", "quorate.hosts.")
 _WITH_OWN_EVENTS: Final = ("pydantic_ai.agent", "pydantic_ai._", "pydantic_graph.")

@@ -11,7 +11,7 @@ import pytest
 import quorate
 from quorate.core.machine import commands
 from quorate.hosts.agents.runs.journal import Journal
-from quorate.hosts.agents.runs.replay import stand_ins
+from quorate.hosts.agents.runs.replay import asyncio_patch
 from quorate.hosts.agents.runs.replay.body import Body
 from quorate.hosts.agents.runs.replay.history import History
 from quorate.hosts.agents.runs.rows import STEPS, step_key
@@ -198,17 +198,17 @@ def test_wait_for_starts_its_coroutine_only_if_it_did_at_first(times_s, is_shado
             assert ["inner"] * (times_s[0] > 0) + ["next"] == EFFECTS
 
     if not is_shadowed:
-        monkeypatch.setattr(stand_ins, "_STAND_INS", ())
+        monkeypatch.setattr(asyncio_patch, "_REPLACEMENTS", ())
     play(scenario, 1)
 
 
 def test_wait_for_stands_in_until_the_last_host_has_left_its_body():
     code = asyncio.wait_for.__code__
-    stand_ins.install("first")
-    stand_ins.install("second")
-    stand_ins.remove("first")
+    asyncio_patch.install("first")
+    asyncio_patch.install("second")
+    asyncio_patch.remove("first")
     assert asyncio.wait_for.__code__ is not code
-    stand_ins.remove("second")
+    asyncio_patch.remove("second")
     assert asyncio.wait_for.__code__ is code
 
 

@@ -1,4 +1,4 @@
-"""Stands in for `asyncio.wait_for` and `asyncio.sleep` while callbacks of a body execute.
+"""Replaces `asyncio.wait_for` and `asyncio.sleep` while callbacks of a body execute.
 
 Both decide whether time is left before they call the loop. A duration that is computed from the
 clock could therefore send a replay down another path. A program may hold these functions under any
@@ -48,27 +48,27 @@ def _recorded_delay(delay: float) -> float:
     return run.recorded_delay(delay, module_of(_frame(2)))
 
 
-_STAND_INS: Final[tuple[tuple[Any, Original, Recorded], ...]] = (
+_REPLACEMENTS: Final[tuple[tuple[Any, Original, Recorded], ...]] = (
     (asyncio.tasks.wait_for, _wait_for, _recorded_timeout),
     (asyncio.tasks.sleep, _sleep, _recorded_delay),
 )
 
 
 def install(installer: object) -> None:
-    """Give both functions the code of their stand-ins."""
+    """Give both functions the code of their replacements."""
     with _lock:
-        for function, stand_in, recorded in () if _installers else _STAND_INS:
+        for function, replacement, recorded in () if _installers else _REPLACEMENTS:
             plain = FunctionType(function.__code__, function.__globals__)
             function.__kwdefaults__ = {"plain": plain, "recorded": recorded}
-            function.__code__ = stand_in.__code__
+            function.__code__ = replacement.__code__
         _installers.add(installer)
 
 
 def remove(installer: object) -> None:
-    """Restore both functions, unless another installer still needs the stand-ins."""
+    """Restore both functions, unless another installer still needs the replacements."""
     with _lock:
         _installers.remove(installer)
-        for function, _, _ in () if _installers else _STAND_INS:
+        for function, _, _ in () if _installers else _REPLACEMENTS:
             defaults: Any = function.__kwdefaults__
             function.__code__ = defaults["plain"].__code__
             function.__kwdefaults__ = None
