@@ -199,12 +199,15 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
     return {host.id: host.runtime.mesh.reachability(), **dict(zip(others, rows, strict=True))}
 
 
+DASHBOARD_ONLY: Final = dict.fromkeys(
+    ("python", "command"), "This is the dashboard's data, and its fields are not stable."
+)
+
+
 @Operation(
     "cluster.overview",
     "GET /v1/overview",
-    missing=dict.fromkeys(
-        ("python", "command"), "This is the dashboard's data, and its fields are not stable."
-    ),
+    missing=DASHBOARD_ONLY,
 )
 async def overview(call: Call, request: Empty) -> Object:
     """Get a summary of all hosts.
@@ -233,9 +236,7 @@ class Failures(Struct):
 @Operation(
     "cluster.failures",
     "GET /v1/failures",
-    missing=dict.fromkeys(
-        ("python", "command"), "This is the dashboard's data, and its fields are not stable."
-    ),
+    missing=DASHBOARD_ONLY,
     response=Failures,
 )
 async def failures(call: Call, request: Empty) -> Object:
@@ -259,9 +260,7 @@ class History(Struct):
 @Operation(
     "cluster.history",
     "GET /v1/history",
-    missing=dict.fromkeys(
-        ("python", "command"), "This is the dashboard's data, and its fields are not stable."
-    ),
+    missing=DASHBOARD_ONLY,
     response=History,
 )
 async def history(call: Call, request: Empty) -> dict[str, Any]:
