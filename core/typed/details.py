@@ -7,17 +7,15 @@ ordinary dicts and strings, never the classes below.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Final
 
-import msgspec
-
 from quorate.core.typed.discarded_fields import attributes_by_key
-from quorate.core.typed.pydantic_support import as_json
+from quorate.core.typed.pydantic_support import json_serialisers
 from quorate.core.typed.serialize import flatten, plain_key
 from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
 
@@ -97,12 +95,13 @@ def nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
     value = without_root(value)
     parts: Any = value
     if not is_dict and isinstance(parts, set | frozenset):
-        members = _by_json_form(parts)
-        parts = {at: members.get(_json_form(item)) for at, item in enumerate(plain)}
+        parts = _by_content(list[Any](parts), dict(enumerate(plain)))
     elif not is_dict:
         parts = dict(enumerate(parts if isinstance(value, list | tuple | deque) else ()))
     elif isinstance(value, dict):
         parts = _by_plain_key(value, plain)
+        if renamed := [part for key, part in parts.items() if key not in plain]:
+            parts |= _by_content(renamed, {key: plain[key] for key in plain if key not in parts})
     else:
         names = attributes_by_key(value.__class__) or {}
         parts = {key: getattr(value, names.get(key, str(key)), None) for key in plain}
@@ -117,23 +116,41 @@ def _by_plain_key(mapping: Any, plain: Any) -> dict[Any, Any]:
         items = dict(zip(map(plain_key, mapping), mapping.values(), strict=True))
         if items.keys() <= plain.keys():
             return items
-    with suppress(Exception):  # serialisers are the program's own code
-        return dict(zip(as_json(dict.fromkeys(mapping)), mapping.values(), strict=True))
-    return {}
+    for serialise in json_serialisers():
+        with suppress(ValueError):
+            return dict(zip(serialise(dict.fromkeys(mapping)), mapping.values(), strict=True))
+    return {str(key): item for key, item in mapping.items()}
 
 
-def _by_json_form(members: Any) -> dict[str, Any]:
-    """Index the members of a set by each form that they may have in a plain value."""
-    found: dict[str, Any] = {}
-    for member in members:
-        with suppress(Exception):  # serialisers are the program's own code
-            found[_json_form(member)] = member
-            found.setdefault(_json_form(as_json(member)), member)
-    return found
-
-
-def _json_form(value: object) -> str:
-    return repr(msgspec.to_builtins(flatten(value, in_object=True)))
+def _by_content(values: list[Any], items: dict[Any, Any]) -> dict[Any, Any]:
+    """Return the value that each plain item stands for, where no place or key tells it."""
+    waiting = defaultdict[str, deque[Any]](deque)
+    for key, item in items.items():
+        waiting[repr(flatten(item, in_object=True))].append(key)
+    matches: dict[Any, Any] = {}
+    left = dict(enumerate(values))
+    forms: list[tuple[int, Any]] = []
+    for serialise in (flatten, *json_serialisers()):
+        for at, value in list(left.items()):
+            try:
+                form = flatten(serialise(value), in_object=True)
+            except Exception:  # the value has no such form, so an item has one of the others
+                continue
+            if keys := waiting.get(repr(form)):
+                matches[keys.popleft()] = left.pop(at)
+            elif form.__class__ is dict:
+                forms.append((at, form))
+    # An item that another version of the class has written agrees in the fields that both have.
+    for key, item in items.items():
+        if key not in matches and item.__class__ is dict:
+            agreeing = [
+                (len(form.keys() & item.keys()), at)
+                for at, form in forms
+                if at in left and all(item.get(name, part) == part for name, part in form.items())
+            ]
+            if agreeing:
+                matches[key] = left.pop(max(agreeing)[1])
+    return matches
 
 
 def without_root(value: Any) -> Any:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import sys
 from collections.abc import Callable, Iterator
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from quorate.core.value_checks import is_model  # tidy-ok: it classifies values for the codec too
@@ -95,9 +96,11 @@ def serialisers(value: Any) -> Iterator[Callable[[], object]]:
         yield lambda options=options: value.model_dump(warnings=False, **options)
 
 
-def as_json(value: object) -> Any:
-    """Return the form that a value has as a part of a model's JSON form."""
-    return _adapter(Any).dump_python(value, mode="json", warnings=False, fallback=str)
+def json_serialisers() -> Iterator[Callable[[Any], Any]]:
+    """Yield the ways in which Pydantic can serialise a part of a model's JSON form."""
+    for options in _DUMP_OPTIONS if "pydantic" in sys.modules else ():
+        if options["mode"] == "json":
+            yield partial(_adapter(Any).dump_python, warnings=False, fallback=str, **options)
 
 
 def _dump_without_changed_defaults(model: Any) -> object:

@@ -34,23 +34,9 @@ class _Part(NamedTuple):
 
 
 def _parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
-    """Like `nested_parts`, with an attribute in place of its alias, and with the items of sets."""
-    value = without_root(value)
-    if isinstance(value, set | frozenset):
-        return [(at, _member_of(value, item), item) for at, item in enumerate(plain)]
-    names = attributes_by_key(value.__class__) or {}
+    """Like `nested_parts`, with an attribute in place of its alias."""
+    names = attributes_by_key(without_root(value).__class__) or {}
     return [(names.get(key, key), part, item) for key, part, item in nested_parts(value, plain)]
-
-
-def _member_of(members: Any, plain: Any) -> Any:
-    """Return the object in a set that agrees with a stored item in the fields that both have."""
-    for member in members if plain.__class__ is dict else ():
-        form = flatten(member)
-        if form.__class__ is dict and all(
-            plain.get(key, part) == part for key, part in form.items()
-        ):
-            return member
-    return None
 
 
 def _form(value: Any) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import PurePosixPath
-from typing import Any
+from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import pydantic
@@ -115,6 +115,27 @@ class Holder:
     patch: Patch
 
 
+@dataclass(frozen=True)
+class Filed:
+    patch: Patch
+    path: PurePosixPath
+
+
+class Files(pydantic.BaseModel):
+    members: frozenset[Filed]
+
+
+Hex = Annotated[
+    int,
+    pydantic.PlainSerializer(hex),
+    pydantic.BeforeValidator(lambda key: int(key, 16) if isinstance(key, str) else key),
+]
+
+
+class Registers(pydantic.BaseModel):
+    by_address: dict[Hex, Patch]
+
+
 class Open(pydantic.BaseModel, extra="allow"):
     __pydantic_extra__: dict[str, Patch]
 
@@ -124,6 +145,16 @@ Root = pydantic.RootModel[Patch]
 NESTINGS = {
     "set": (set[Patch], set(PATCHES), list),
     "set of objects": (set[Holder], set(map(Holder, PATCHES)), lambda s: [h.patch for h in s]),
+    "set of objects without a plain form": (
+        Files,
+        Files(members={Filed(patch, PurePosixPath("/")) for patch in PATCHES}),
+        lambda files: [member.patch for member in files.members],
+    ),
+    "serialised keys": (
+        Registers,
+        Registers(by_address=dict(enumerate(PATCHES))),
+        lambda registers: registers.by_address.values(),
+    ),
     "root": (list[Root], list(map(Root, PATCHES)), lambda roots: [r.root for r in roots]),
     "extra": (Open, Open(json=PATCHES[0], other=PATCHES[1]), lambda m: m.model_extra.values()),
     "bool keys": (dict[bool, Patch], dict(zip((True, False), PATCHES, strict=True)), dict.values),
@@ -139,6 +170,15 @@ def test_a_nested_model_keeps_its_unset_fields(nesting, is_in_json_form):
         value = kind(part=value, path="/")
     back = typed.read(codec.decode_marked(codec.encode_value(value, keeps_unset=True)), kind, "x")
     patches = patches_of(back.part if is_in_json_form else back)
+    assert {p.size: p.model_fields_set for p in patches} == {2: {"size"}, 1: {"period"}}
+
+
+def test_a_newer_class_keeps_the_unset_fields_of_a_set():
+    class Newer(Patch, frozen=True):
+        colour: str = ""
+
+    stored = codec.decode_marked(codec.encode_value(set(PATCHES), keeps_unset=True))
+    patches = typed.read(stored, set[Newer], "x")
     assert {p.size: p.model_fields_set for p in patches} == {2: {"size"}, 1: {"period"}}
 
 
