@@ -23,7 +23,7 @@ from quorate.consistency.events.snapshot_policy import (
     to_row,
     usable,
 )
-from quorate.core.errors import Unreadable
+from quorate.core.errors import Unreadable, UsageError
 from quorate.core.machine import commands
 from tests.async_tests import run_test
 from tests.consistency.events.support import EMPTY, LogHosts, run_with_logs, total, values
