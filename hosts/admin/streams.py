@@ -231,6 +231,8 @@ async def run_output(http: web.Request, call: Call, request: FollowPieces) -> we
 
 async def watch_topic(http: web.Request, call: Call, request: WatchTopic) -> web.StreamResponse:
     after = request.last_event or request.after
+    if after is None:  # the first event announces the cursor, so the host must know it
+        await call.host.runtime.group.read_point("local", call.timeout)
     messages = call.host.topic(request.name).watch(request.pattern, after=after)
 
     async def events() -> AsyncGenerator[bytes, None]:
