@@ -8,7 +8,7 @@ ordinary dicts and strings, never the classes below.
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -94,8 +94,8 @@ def nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
         return []
     value = without_root(value)
     parts: Any = value
-    if not is_dict and isinstance(parts, set | frozenset):
-        parts = _by_content(list[Any](parts), dict(enumerate(plain)))
+    if not is_dict and isinstance(value, set | frozenset):
+        parts = _by_content(parts, dict[int, Any](enumerate[Any](plain)))
     elif not is_dict:
         parts = dict(enumerate(parts if isinstance(value, list | tuple | deque) else ()))
     elif isinstance(value, dict):
@@ -122,7 +122,7 @@ def _by_plain_key(mapping: Any, plain: Any) -> dict[Any, Any]:
     return {str(key): item for key, item in mapping.items()}
 
 
-def _by_content(values: list[Any], items: dict[Any, Any]) -> dict[Any, Any]:
+def _by_content(values: Iterable[Any], items: dict[Any, Any]) -> dict[Any, Any]:
     """Return the value that each plain item stands for, where no place or key tells it."""
     waiting = defaultdict[str, deque[Any]](deque)
     for key, item in items.items():

@@ -405,11 +405,9 @@ async def stop(call: Call, request: StopAgent) -> Stopped:
     Its state is deleted unless its class sets `keep_state`, and the agents that depend on it also
     stop. Returns 404 if the agent does not exist.
     """
-    name = request.name
+    name, stop = request.name, call.host.agents._stop  # pyright: ignore[reportPrivateUsage]
     try:
-        existed = await call.host.agents.stop_incarnation(
-            name, request.life or 0, request.reason, call.timeout, call.request_id
-        )
+        existed = await stop(name, request.reason, request.life or 0, **call.change)
     except NotFound:  # only the condition raises it
         raise Refused(f"agent {name!r} was stopped and started again; nothing was done") from None
     if not existed:

@@ -11,7 +11,7 @@ from quorate.core.errors import QuorateError
 from quorate.hosts.api.call import Call
 from quorate.hosts.api.fields import Empty, Object
 from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.operation import Command, Operation
+from quorate.hosts.api.operation import Command, Operation, Transport
 
 if TYPE_CHECKING:
     from quorate.hosts.host import Host
@@ -199,7 +199,7 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
     return {host.id: host.runtime.mesh.reachability(), **dict(zip(others, rows, strict=True))}
 
 
-DASHBOARD_ONLY: Final = dict.fromkeys(
+DASHBOARD_ONLY: Final[dict[Transport, str]] = dict.fromkeys(
     ("python", "command"), "This is the dashboard's data, and its fields are not stable."
 )
 

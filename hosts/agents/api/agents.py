@@ -134,7 +134,7 @@ class Agents(PublicApi):
         ```
     """
 
-    _quorate_hidden = "given given_now stop_incarnation"
+    _quorate_hidden = "given given_now"
 
     def __init__(
         self,
@@ -542,47 +542,41 @@ class Agents(PublicApi):
             UsageError: An argument is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        return await self.stop_incarnation(name, 0, reason, timeout, request_id, retry)
-
-    async def stop_incarnation(
-        self,
-        name: str,
-        life: int,
-        reason: str,
-        timeout: float | None,
-        request_id: str | None,
-        retry: Retry | int | None = None,
-    ) -> bool:
-        """Like `stop`, but raise `NotFound` if the agent has another `life`. 0 matches any."""
-        self._until(timeout)
-        once = self._group.once
-        request = once.name(request_id, retry)
-        attempt = partial(self._stop, name, life, reason, request)
-        return await once.again(attempt, timeout=timeout, request_id=request, retry=retry)
+        return await self._stop(
+            name, reason, 0, timeout=timeout, request_id=request_id, retry=retry
+        )
 
     async def _stop(
-        self, name: str, life: int, reason: str, request: str | None, left_s: float
+        self, name: str, reason: str, life: int, **change: Unpack[WriteKeywords]
     ) -> bool:
-        until = self._now() + left_s
-        await self._calls.guaranteed.release_before_stop(name, until)
-        record = self._directory.lookup(check_name(name))
-        if record is None:  # it may have been started elsewhere a moment ago
-            await self._remote.catch_up(until)
-            record = self._directory.lookup(name)
-        left_s = max(0.0, until - self._now())
-        once = None if request is None else (f"agent\0{name}\0stop", request, None)
-        died = await self._bindings.stop(
-            name, life=life, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
-        )
-        present = self._directory.lookup(name)
-        if present is not None and record is not None and present.life == record.life:
-            return died > 0  # the request was applied before this incarnation started
-        ended = self._directory.ended(name)
-        if ended is not None and record is not None and ended.life == record.life:
-            record = ended  # it may have moved since
-        if record is not None:
-            await self._remote.wait_gone(record, until)
-        return died > 0
+        """Like `stop`, but raise `NotFound` if `life` is given and the agent has another."""
+        self._until(change.get("timeout"))
+        request = self._group.once.name(change.get("request_id"), change.get("retry"))
+        change["request_id"] = request
+
+        async def attempt(left_s: float) -> bool:
+            until = self._now() + left_s
+            await self._calls.guaranteed.release_before_stop(name, until)
+            record = self._directory.lookup(check_name(name))
+            if record is None:  # it may have been started elsewhere a moment ago
+                await self._remote.catch_up(until)
+                record = self._directory.lookup(name)
+            left_s = max(0.0, until - self._now())
+            once = None if request is None else (f"agent\0{name}\0stop", request, None)
+            died = await self._bindings.stop(
+                name, life=life, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
+            )
+            present = self._directory.lookup(name)
+            if present is not None and record is not None and present.life == record.life:
+                return died > 0  # the request was applied before this incarnation started
+            ended = self._directory.ended(name)
+            if ended is not None and record is not None and ended.life == record.life:
+                record = ended  # it may have moved since
+            if record is not None:
+                await self._remote.wait_gone(record, until)
+            return died > 0
+
+        return await self._group.once.again(attempt, **change)
 
     async def stop_matching(
         self,

@@ -20,7 +20,7 @@ async def test_a_topic_watch_on_an_empty_host_resumes_after_the_history(monkeypa
         await cluster.kill("c")
         cluster.world.machines["c"].disk.wipe(random.Random(0))
         call = SimpleNamespace(host=await cluster.restart("c"), timeout=30)
-        request = SimpleNamespace(name="t", pattern=">", after=None, last_event=None)
+        request = SimpleNamespace(name="t", pattern="*", after=None, last_event=None)
         begin = await streams.watch_topic(None, call, request)
         await topic.publish("k", "new")
         assert (await anext(topic.watch(after=begin.split()[1].decode()))).value == "new"
