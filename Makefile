@@ -75,7 +75,7 @@ test-lowest: ## run the quick tests with the lowest version of each dependency t
 test-replay: $(READY) ## test the replay on another Python, and resume the runs of each Python on the other
 	@$(MAKE) --no-print-directory setup PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
 	$(PYTHON_VENV)/bin/python -m pytest -n 2 -m replay
-	$(PY) -m tests.hosts.agents.runs.other_python $(PYTHON_VENV)/bin/python
+	$(PY) -m tests.hosts.runs.other_python $(PYTHON_VENV)/bin/python
 
 test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run them on quorate (needs redis-server)
 	$(PY) -m tests.suites
@@ -97,9 +97,9 @@ check-types:
 	$(PY) -m basedpyright
 
 # The modules that call the operating system are also checked against the API of macOS.
-SYSTEM_CODE := $(addprefix quorate/,core/platform.py core/clock.py core/forks.py \
+SYSTEM_CODE := $(addprefix quorate/,core/system/platform.py core/system/clock.py core/system/forks.py \
 	core/storage/folder.py core/storage/redo_files.py core/wire/accept.py core/wire/dialler.py \
-	hosts/admin/listener.py hosts/agents/placement/load.py hosts/backup/atomic_save.py hosts/queues/sigterm.py)
+	hosts/server/listener.py hosts/agents/placement/load.py hosts/node/backup/atomic_save.py hosts/queues/sigterm.py)
 check-darwin:
 	$(PY) -m basedpyright --pythonplatform Darwin $(SYSTEM_CODE)
 
@@ -129,7 +129,7 @@ soak-matrix: $(READY) ## every chaos workload under every fault
 
 soak-load: $(READY) ## fuzz the HTTP API, kill hosts under 500 runs, and look for leaks
 	$(PY) -m quorate chaos install-toxiproxy
-	$(PY) -m tests.hosts.admin.fuzz
+	$(PY) -m tests.hosts.server.fuzz
 	$(PY) -m quorate.chaos.live.runner.storm
 	$(PY) -m quorate.chaos.virtual.endurance --minutes 60
 	$(PY) -m tests.live.churn --minutes 20

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from quorate.consistency.store.catalog import Catalog
+from quorate.core.coordination.read_modify_write import CONFLICTS_MAX, UpdateTarget, WriteExtender
+from quorate.core.coordination.shared_updates import link_command
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.group import Group
-from quorate.core.group.read_modify_write import CONFLICTS_MAX, UpdateTarget, WriteExtender
-from quorate.core.group.shared_updates import link_command
 from quorate.core.group.submitter import Applied
 from quorate.core.machine import commands, results
 from quorate.core.machine.limits import IDS_MAX

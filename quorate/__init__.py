@@ -54,6 +54,35 @@ if TYPE_CHECKING:
     from quorate.consistency.store.receipts import Entry, StoreReceipt, Version
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
+    from quorate.core.calls.pagination import Page, Pages
+    from quorate.core.calls.retry import Retry
+    from quorate.core.coordination.barriers import Barrier
+    from quorate.core.coordination.elections import Election, Leader, Leadership
+    from quorate.core.coordination.guards.breaker import Breaker
+    from quorate.core.coordination.guards.limit import Budget, Limit
+    from quorate.core.coordination.holders import Holder
+    from quorate.core.coordination.id_sequences import Numbers
+    from quorate.core.coordination.kv import KV, Deleted, Receipt, Record, TxnResult
+    from quorate.core.coordination.leases import Lease
+    from quorate.core.coordination.locks import Lock
+    from quorate.core.coordination.mirror import Followed
+    from quorate.core.coordination.name_registry import Name, Registry
+    from quorate.core.coordination.txn import (
+        Else,
+        If,
+        Then,
+        count,
+        created,
+        delete,
+        exists,
+        finish_job,
+        get,
+        get_prefix,
+        put,
+        revision,
+        value,
+        version,
+    )
     from quorate.core.errors import (
         AgentError,
         AgentLost,
@@ -113,64 +142,35 @@ if TYPE_CHECKING:
         WrongDataFolder,
         WrongType,
     )
-    from quorate.core.group.barriers import Barrier
-    from quorate.core.group.elections import Election, Leader, Leadership
-    from quorate.core.group.guards.breaker import Breaker
-    from quorate.core.group.guards.limit import Budget, Limit
-    from quorate.core.group.holders import Holder
-    from quorate.core.group.id_sequences import Numbers
-    from quorate.core.group.kv import KV, Deleted, Receipt, Record, TxnResult
-    from quorate.core.group.leases import Lease
-    from quorate.core.group.locks import Lock
-    from quorate.core.group.mirror import Followed
-    from quorate.core.group.name_registry import Name, Registry
-    from quorate.core.group.txn import (
-        Else,
-        If,
-        Then,
-        count,
-        created,
-        delete,
-        exists,
-        finish_job,
-        get,
-        get_prefix,
-        put,
-        revision,
-        value,
-        version,
-    )
     from quorate.core.group.watch import Event, Watch
-    from quorate.core.pagination import Page, Pages
-    from quorate.core.retry import Retry
-    from quorate.core.tracing import carry, correlation_id, trace_headers, traced
-    from quorate.hosts.agents.api.agent import Agent
-    from quorate.hosts.agents.api.pool import Pool
-    from quorate.hosts.agents.api.supervisor import Child, Supervisor
+    from quorate.core.telemetry.tracing import carry, correlation_id, trace_headers, traced
     from quorate.hosts.agents.directory.directory import Location
-    from quorate.hosts.agents.runs.run import Run
-    from quorate.hosts.agents.runs.runs import Runs
-    from quorate.hosts.agents.runs.schedules import Schedule
-    from quorate.hosts.agents.runs.step_progress import save_progress, saved_progress
-    from quorate.hosts.agents.runs.steps import continue_as_new, emit, patched, receive, sleep, step
-    from quorate.hosts.agents.runs.watch import Progress
-    from quorate.hosts.backup.info import BackupInfo, Recovery
-    from quorate.hosts.backup.recover import recover
-    from quorate.hosts.backup.restore import restore
+    from quorate.hosts.agents.model.blocking import blocking
+    from quorate.hosts.agents.model.durable import TakenBack, durable, request_id
+    from quorate.hosts.agents.model.former_names import former_names
+    from quorate.hosts.agents.model.hooks import options, shared
+    from quorate.hosts.agents.model.method_latency import Goal, within
+    from quorate.hosts.agents.model.topic_messages import Message, on
+    from quorate.hosts.api.agent import Agent
+    from quorate.hosts.api.client import Client
+    from quorate.hosts.api.health import Health, Problem
+    from quorate.hosts.api.pool import Pool
+    from quorate.hosts.api.supervisor import Child, Supervisor
     from quorate.hosts.client.client import connect
-    from quorate.hosts.client.interface import Client
-    from quorate.hosts.health.diagnosis import Health, Problem
-    from quorate.hosts.host import Host, host_of
-    from quorate.hosts.model.blocking import blocking
-    from quorate.hosts.model.durable import TakenBack, durable, request_id
-    from quorate.hosts.model.former_names import former_names
-    from quorate.hosts.model.hooks import options, shared
-    from quorate.hosts.model.method_latency import Goal, within
-    from quorate.hosts.model.topic_messages import Message, on
+    from quorate.hosts.node.backup.info import BackupInfo, Recovery
+    from quorate.hosts.node.backup.recover import recover
+    from quorate.hosts.node.backup.restore import restore
+    from quorate.hosts.node.host import Host, host_of
+    from quorate.hosts.node.run_main import run
     from quorate.hosts.queues.handler_runner import Stage
     from quorate.hosts.queues.job import Job
     from quorate.hosts.queues.queue import Queue
-    from quorate.hosts.run_main import run
+    from quorate.hosts.runs.run import Run
+    from quorate.hosts.runs.runs import Runs
+    from quorate.hosts.runs.schedules import Schedule
+    from quorate.hosts.runs.step_progress import save_progress, saved_progress
+    from quorate.hosts.runs.steps import continue_as_new, emit, patched, receive, sleep, step
+    from quorate.hosts.runs.watch import Progress
     from quorate.hosts.settings.config import Settings, TlsFiles
     from quorate.hosts.settings.keywords import HostSettings
     from quorate.hosts.testing.cluster import Cluster
@@ -247,17 +247,17 @@ _HOMES = {
         "WrongDataFolder",
         "WrongType",
     ),
-    "quorate.core.group.elections": ("Election", "Leader", "Leadership"),
-    "quorate.core.group.guards.breaker": ("Breaker",),
-    "quorate.core.group.guards.limit": ("Budget", "Limit"),
-    "quorate.core.group.barriers": ("Barrier",),
-    "quorate.core.group.holders": ("Holder",),
-    "quorate.core.group.id_sequences": ("Numbers",),
-    "quorate.core.group.kv": ("KV", "Deleted", "Receipt", "Record", "TxnResult"),
-    "quorate.core.group.leases": ("Lease",),
-    "quorate.core.group.locks": ("Lock",),
-    "quorate.core.group.name_registry": ("Name", "Registry"),
-    "quorate.core.group.txn": (
+    "quorate.core.coordination.elections": ("Election", "Leader", "Leadership"),
+    "quorate.core.coordination.guards.breaker": ("Breaker",),
+    "quorate.core.coordination.guards.limit": ("Budget", "Limit"),
+    "quorate.core.coordination.barriers": ("Barrier",),
+    "quorate.core.coordination.holders": ("Holder",),
+    "quorate.core.coordination.id_sequences": ("Numbers",),
+    "quorate.core.coordination.kv": ("KV", "Deleted", "Receipt", "Record", "TxnResult"),
+    "quorate.core.coordination.leases": ("Lease",),
+    "quorate.core.coordination.locks": ("Lock",),
+    "quorate.core.coordination.name_registry": ("Name", "Registry"),
+    "quorate.core.coordination.txn": (
         "Else",
         "If",
         "Then",
@@ -274,45 +274,45 @@ _HOMES = {
         "version",
     ),
     "quorate.core.group.watch": ("Event", "Watch"),
-    "quorate.core.pagination": ("Page", "Pages"),
-    "quorate.core.retry": ("Retry",),
-    "quorate.core.tracing": ("carry", "correlation_id", "trace_headers", "traced"),
-    "quorate.hosts.model.method_latency": ("Goal", "within"),
-    "quorate.hosts.agents.api.agent": ("Agent",),
+    "quorate.core.calls.pagination": ("Page", "Pages"),
+    "quorate.core.calls.retry": ("Retry",),
+    "quorate.core.telemetry.tracing": ("carry", "correlation_id", "trace_headers", "traced"),
+    "quorate.hosts.agents.model.method_latency": ("Goal", "within"),
+    "quorate.hosts.api.agent": ("Agent",),
     "quorate.hosts.agents.directory.directory": ("Location",),
-    "quorate.hosts.model.durable": ("TakenBack", "durable", "request_id"),
-    "quorate.hosts.model.hooks": ("options", "shared"),
-    "quorate.hosts.model.former_names": ("former_names",),
-    "quorate.hosts.model.topic_messages": ("Message", "on"),
+    "quorate.hosts.agents.model.durable": ("TakenBack", "durable", "request_id"),
+    "quorate.hosts.agents.model.hooks": ("options", "shared"),
+    "quorate.hosts.agents.model.former_names": ("former_names",),
+    "quorate.hosts.agents.model.topic_messages": ("Message", "on"),
     "quorate.hosts.topics.dead_letters": ("FailedMessage",),
     "quorate.hosts.topics.topic": ("Topic", "TopicWatch"),
-    "quorate.hosts.agents.runs.run": ("Run",),
-    "quorate.hosts.agents.runs.watch": ("Progress",),
-    "quorate.hosts.agents.runs.schedules": ("Schedule",),
+    "quorate.hosts.runs.run": ("Run",),
+    "quorate.hosts.runs.watch": ("Progress",),
+    "quorate.hosts.runs.schedules": ("Schedule",),
     "quorate.hosts.queues.queue": ("Queue",),
     "quorate.hosts.queues.job": ("Job",),
     "quorate.hosts.queues.handler_runner": ("Stage",),
-    "quorate.hosts.agents.api.pool": ("Pool",),
-    "quorate.hosts.agents.api.supervisor": ("Child", "Supervisor"),
-    "quorate.core.group.mirror": ("Followed",),
+    "quorate.hosts.api.pool": ("Pool",),
+    "quorate.hosts.api.supervisor": ("Child", "Supervisor"),
+    "quorate.core.coordination.mirror": ("Followed",),
     "quorate.hosts.settings.keywords": ("HostSettings",),
-    "quorate.hosts.agents.runs.runs": ("Runs",),
-    "quorate.hosts.agents.runs.step_progress": ("save_progress", "saved_progress"),
-    "quorate.hosts.agents.runs.steps": (
+    "quorate.hosts.runs.runs": ("Runs",),
+    "quorate.hosts.runs.step_progress": ("save_progress", "saved_progress"),
+    "quorate.hosts.runs.steps": (
         *("continue_as_new", "emit", "patched"),
         *("receive", "sleep", "step"),
     ),
-    "quorate.hosts.model.blocking": ("blocking",),
-    "quorate.hosts.backup.info": ("BackupInfo", "Recovery"),
-    "quorate.hosts.backup.recover": ("recover",),
-    "quorate.hosts.backup.restore": ("restore",),
+    "quorate.hosts.agents.model.blocking": ("blocking",),
+    "quorate.hosts.node.backup.info": ("BackupInfo", "Recovery"),
+    "quorate.hosts.node.backup.recover": ("recover",),
+    "quorate.hosts.node.backup.restore": ("restore",),
     "quorate.hosts.client.client": ("connect",),
-    "quorate.hosts.client.interface": ("Client",),
+    "quorate.hosts.api.client": ("Client",),
     "quorate.hosts.testing.cluster": ("Cluster",),
     "quorate.hosts.settings.config": ("Settings", "TlsFiles"),
-    "quorate.hosts.health.diagnosis": ("Health", "Problem"),
-    "quorate.hosts.host": ("Host", "host_of"),
-    "quorate.hosts.run_main": ("run",),
+    "quorate.hosts.api.health": ("Health", "Problem"),
+    "quorate.hosts.node.host": ("Host", "host_of"),
+    "quorate.hosts.node.run_main": ("run",),
 }
 _HOME_OF = {name: home for home, names in _HOMES.items() for name in names}
 
@@ -496,7 +496,7 @@ if not TYPE_CHECKING:  # a type checker would accept every name, also a misspelt
 
 
 def __dir__() -> list[str]:
-    from quorate.core.public_api import is_called_by
+    from quorate.core.calls.public_api import is_called_by
 
     # help() would import every name, and print its documentation after the overview.
     return [] if is_called_by("pydoc") else __all__

@@ -42,40 +42,40 @@ from quorate.consistency.store.levels import (
 )
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.receipts import Receipt as Receipt_
+from quorate.core.calls.pagination import Page
+from quorate.core.calls.retry import Retry
+from quorate.core.coordination.elections import Leader
+from quorate.core.coordination.guards.breaker import Failures
+from quorate.core.coordination.guards.circuit import State as State_
+from quorate.core.coordination.holders import Holder
+from quorate.core.coordination.kv import Level
+from quorate.core.coordination.kv_results import Deleted, Receipt, Record, TxnResult
+from quorate.core.coordination.lease_validity import Leased
+from quorate.core.coordination.mirror import Followed
+from quorate.core.coordination.name_registry import Name
+from quorate.core.coordination.txn import Else, If, IsHeld, Then
 from quorate.core.errors import QuorateError
-from quorate.core.group.elections import Leader
-from quorate.core.group.guards.breaker import Failures
-from quorate.core.group.guards.circuit import State as State_
-from quorate.core.group.holders import Holder
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.group.kv import Level
-from quorate.core.group.kv_results import Deleted, Receipt, Record, TxnResult
-from quorate.core.group.lease_validity import Leased
-from quorate.core.group.mirror import Followed
-from quorate.core.group.name_registry import Name
-from quorate.core.group.txn import Else, If, IsHeld, Then
 from quorate.core.group.wait_queue import Kind
 from quorate.core.group.watch import Event
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import Page
 from quorate.core.raft.members import Member
-from quorate.core.retry import Retry
-from quorate.core.typed import D, V, W
-from quorate.hosts.agents.api.agents import A, C, Start
-from quorate.hosts.agents.api.listing import AgentInfo
+from quorate.core.values.typed import D, V, W
 from quorate.hosts.agents.directory.directory import Location
-from quorate.hosts.agents.runs.listing import Order
-from quorate.hosts.agents.runs.schedules import Schedule
-from quorate.hosts.agents.runs.watch import Progress
-from quorate.hosts.backup.info import BackupInfo
-from quorate.hosts.health.diagnosis import Health
-from quorate.hosts.host import State
-from quorate.hosts.membership.members import Role
-from quorate.hosts.model.hooks import Delivery
-from quorate.hosts.model.topic_messages import Message
-from quorate.hosts.partition.view import PartitionEvent, PartitionStatus
+from quorate.hosts.agents.model.hooks import Delivery
+from quorate.hosts.agents.model.topic_messages import Message
+from quorate.hosts.api.agents import A, C, Start
+from quorate.hosts.api.health import Health
+from quorate.hosts.api.listing import AgentInfo
+from quorate.hosts.api.partition_view import PartitionEvent, PartitionStatus
+from quorate.hosts.node.backup.info import BackupInfo
+from quorate.hosts.node.host import State
+from quorate.hosts.node.membership.members import Role
 from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.queue import QueueOptions
+from quorate.hosts.runs.listing import Order
+from quorate.hosts.runs.schedules import Schedule
+from quorate.hosts.runs.watch import Progress
 from quorate.hosts.settings.config import Settings
 from quorate.hosts.settings.keywords import CacheKeywords, HostSettings
 from quorate.hosts.topics.dead_letters import FailedMessage

@@ -20,7 +20,7 @@ import signal
 import pytest
 from hypothesis import Phase, settings
 
-from quorate.core import usage_warnings
+from quorate.core.telemetry import usage_warnings
 from quorate.hosts.settings.interpreter import tune_interpreter
 from tests import async_tests, cpu_times, fair_time, groups, hypothesis_constants, rotation
 from tests.loopback import plugin as loopback_plugin
@@ -60,7 +60,7 @@ def usage_log(caplog):
 @pytest.fixture
 def quick_unloading(monkeypatch):
     """Make a waiting run leave memory within 5 s instead of 45."""
-    monkeypatch.setattr("quorate.hosts.agents.runs.local_runs.IN_MEMORY_S", 3)
+    monkeypatch.setattr("quorate.hosts.runs.local_runs.IN_MEMORY_S", 3)
 
 
 @pytest.hookimpl(wrapper=True)

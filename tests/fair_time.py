@@ -13,7 +13,7 @@ import os
 import time
 from pathlib import Path
 
-from quorate.core.clock import SystemClock
+from quorate.core.system.clock import SystemClock
 
 WAITED = Path("/proc/thread-self/schedstat")
 """Nanoseconds on a CPU, nanoseconds waiting for one, and the number of time slices (Linux)."""

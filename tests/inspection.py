@@ -7,7 +7,7 @@ from quorate.core.machine.agents.agent_rows import CHILD, LINK, WATCHED, WATCHER
 from quorate.core.machine.expiry import DEADLINE
 from quorate.core.machine.kv import HEADER, stored_key
 from quorate.core.machine.store import ATTACHED, KV
-from quorate.hosts.admin.metrics import _Collector, _host_families
+from quorate.hosts.server.metrics import _Collector, _host_families
 
 
 def kv_count(machine):

@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.chaos.virtual import cluster
 from quorate.core.group import command_versions, group, time_keeper
-from quorate.hosts.runtime import upgrade_check
+from quorate.hosts.node.runtime import upgrade_check
 
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 """Settings of test clusters: elections in a fraction of a second."""

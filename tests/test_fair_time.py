@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.core.clock import SystemClock
+from quorate.core.system.clock import SystemClock
 from tests import fair_time
 from tests.fair_time import FairTime
 

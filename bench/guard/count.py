@@ -16,7 +16,7 @@ from typing import Any
 
 from quorate.bench.guard.inprocess_group import CountedGroup
 from quorate.bench.guard.virtual_loop import VirtualLoop
-from quorate.core import codec
+from quorate.core.values import codec
 
 VALUE = b"x" * 100
 SHAPES = ((1, 40), (64, 6))

@@ -16,10 +16,8 @@ from quorate.bench.guard.virtual_loop import LoopClock
 from quorate.chaos.virtual.storage.disk_model import DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.chaos.virtual.storage.memory_snapshots import MemorySnapshotStore, SnapshotDisk
-from quorate.core import codec
-from quorate.core.clock import Scheduler
+from quorate.core.coordination.kv import KV
 from quorate.core.group.group import Group
-from quorate.core.group.kv import KV
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.machine import commands
 from quorate.core.machine.store import TABLES as STATE_TABLES
@@ -30,6 +28,8 @@ from quorate.core.raft.journal_records import TABLES as LOG_TABLES
 from quorate.core.raft.members import Configuration, Member
 from quorate.core.raft.state import Results
 from quorate.core.raft.state_adapter import StateAdapter
+from quorate.core.system.clock import Scheduler
+from quorate.core.values import codec
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire.frames import FROM_DIALLER, Decoder, Kind, frame
 from quorate.core.wire.limits import WireLimits

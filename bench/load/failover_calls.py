@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait
 
 RETRY_AFTER_S = 0.1
 """The delay before retrying a failed call, so that a thousand callers do not spin."""

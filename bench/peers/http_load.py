@@ -18,7 +18,7 @@ import aiohttp
 from quorate.bench.load.closed_loop import answer_load
 from quorate.bench.peers.http_dialects import DIALECTS, Request
 from quorate.chaos.process.worker import Command, serve
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.hosts.settings.loop import run as run_loop
 
 CONNECTIONS_MAX = 256
 CALL_TIMEOUT_S = 20.0

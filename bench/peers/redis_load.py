@@ -20,7 +20,7 @@ from typing import Any, cast
 from quorate.bench.load.closed_loop import answer_load
 from quorate.bench.peers.resp import Connection, RespError, connect
 from quorate.chaos.process.worker import Command, serve
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.hosts.settings.loop import run as run_loop
 
 CONNECTIONS_MAX = 8
 WAIT_TIMEOUT_MS = 5000

@@ -10,7 +10,7 @@ import statistics
 from collections.abc import Sequence
 from typing import Any
 
-from quorate.core.histogram import percentile
+from quorate.core.structures.histogram import percentile
 
 
 def median(values: Sequence[float]) -> float:

@@ -21,9 +21,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from quorate.bench.workers import usage
-from quorate.core.clock import fresh_random
-from quorate.hosts.backup.info import size_text
-from quorate.hosts.backup.restore import restore
+from quorate.core.system.clock import fresh_random
+from quorate.hosts.node.backup.info import size_text
+from quorate.hosts.node.backup.restore import restore
 from quorate.hosts.testing.cluster import Cluster
 
 VALUE_BYTES = 5_000

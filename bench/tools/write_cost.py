@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from quorate.bench.paired_ratios import alternate, ratio
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from quorate.hosts.testing.cluster import Cluster
 
 WRITERS = (1, 64, 1024)

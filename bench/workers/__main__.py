@@ -15,7 +15,7 @@ from typing import Any
 import quorate
 from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import handlers_of, serve
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.hosts.settings.loop import run as run_loop
 
 
 async def main(command_set: type[HostCommands], settings: dict[str, Any]) -> None:

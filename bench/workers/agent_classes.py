@@ -11,7 +11,7 @@ from typing import Any
 
 import quorate
 from quorate.bench.load.durable_runs import STEPS
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
 
 IDLE_AFTER_S = 2.0
 VALUE_BYTES = 100

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 
 import quorate
 from quorate.chaos.process.worker import Command, serve
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.hosts.settings.loop import run as run_loop
 
 CONNECT_TIMEOUT_S = 30.0
 

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from quorate.chaos.process.worker import serve
-from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.core.raft.entries import pack_batches
 from quorate.core.raft.journal import Journal
 from quorate.core.raft.members import Configuration, Member
-from quorate.hosts.datadir.folder import DataFolder
+from quorate.core.values import codec
+from quorate.hosts.node.datadir.folder import DataFolder
 from quorate.hosts.settings.config import Settings
 
 HOST = "a"

@@ -22,7 +22,7 @@ from quorate.bench.load.nonyielding_calls import bursts, cost_ns
 from quorate.bench.load.open_loop import paced
 from quorate.bench.workers.kv_commands import HostCommands
 from quorate.chaos.process.worker import Command
-from quorate.core import codec
+from quorate.core.values import codec
 
 CALL_TIMEOUT_S = 20.0
 OPEN_TIMEOUT_S = 120.0

@@ -22,14 +22,14 @@ import quorate
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import SharedLoop
 from quorate.consistency.store import crdt_handles
-from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.invocation import Invocation
-from quorate.hosts.agents.runs.replay.body import Body
-from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
+from quorate.hosts.agents.model.durable import is_proxy_method
 from quorate.hosts.agents.state.agent_state import AgentState
-from quorate.hosts.model.durable import is_proxy_method
+from quorate.hosts.api.agents import Agents
 from quorate.hosts.queues.handler_runner import Worker
+from quorate.hosts.runs.replay.body import Body
+from quorate.hosts.runs.step_runner import RunningStep, StepRunner
 
 Role = Literal["start", "ask", "state", "write", "work", "other"]
 """Starting or calling an agent, accessing state, a write that is not strong, a job or a step."""
@@ -50,7 +50,7 @@ BLOCKS = {"__aenter__": "enter", "__aexit__": "exit"}
 _HOST_ID_PATHS = ("_group.host_id", "_plane.host_id", "_transport.host_id", "_host_id")
 _PROXY_MODULES = (
     *(f"quorate.hosts.agents.messaging.{name}" for name in ("proxy", "invocation")),
-    "quorate.core.background_calls",
+    "quorate.core.calls.background_calls",
 )
 
 _short = reprlib.Repr()

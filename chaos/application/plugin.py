@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from quorate.core.usage_warnings import log as usage_log
+from quorate.core.telemetry.usage_warnings import log as usage_log
 
 if TYPE_CHECKING:
     from quorate.chaos.application.replay import Result

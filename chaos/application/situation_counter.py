@@ -7,10 +7,10 @@ from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.routine.workload import Ledger
 from quorate.chaos.virtual.threshold_faults import holdings
+from quorate.core.coordination.leases import REVOKED, STOPPED, STOPPING, Lease
 from quorate.core.errors import BreakerOpen, LockLost, Overloaded, Stopped, Timeout, Unavailable
-from quorate.core.group.leases import REVOKED, STOPPED, STOPPING, Lease
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.model.lifecycle import LifecycleEvent
+from quorate.hosts.agents.model.lifecycle import LifecycleEvent
 
 
 class SituationCounter:

@@ -21,7 +21,7 @@ from quorate.chaos.virtual.faults import cut
 from quorate.chaos.virtual.links import VirtualLinks
 from quorate.core.errors import QuorateError
 from quorate.core.wire.limits import Lane
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.agents.model.turn import current_turn
 
 STALL_S = 0.5
 """How long replication stalls at most before the kill, if no acknowledgement is observed."""

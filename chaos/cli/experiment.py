@@ -20,7 +20,7 @@ from quorate.chaos.experiment.virtual import run_virtual
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo
 from quorate.core.errors import UsageError
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.hosts.settings.loop import run as run_loop
 
 
 def run_file(args: argparse.Namespace, echo: Echo) -> int:

@@ -23,7 +23,7 @@ from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.live.runner.suite import MIXES, Suite, cells
 from quorate.chaos.workloads.catalogue import WORKLOADS, workload_of
 from quorate.core.errors import QuorateError, UsageError
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.hosts.settings.loop import run as run_loop
 
 INTERRUPTED = 130
 

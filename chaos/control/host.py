@@ -22,7 +22,7 @@ from pysyncobj.transport import TCPTransport
 
 from quorate.chaos.control.node import ControlNode
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError, Refused, Timeout
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
 
 DEFINITE = {
     FAIL_REASON.QUEUE_FULL: "its queue is full",

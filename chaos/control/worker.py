@@ -16,8 +16,8 @@ from quorate.chaos.live.cluster.worker import Answer, LabWorker, tell_error
 from quorate.chaos.process.worker import Command
 from quorate.chaos.workloads.catalogue import workload_of
 from quorate.core.errors import QuorateError, UsageError
-from quorate.hosts.cli.loop import run as run_loop
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
+from quorate.hosts.settings.loop import run as run_loop
 
 
 class ControlWorker(LabWorker):

@@ -20,8 +20,8 @@ from quorate.chaos.live.cluster.client import Client
 from quorate.chaos.workloads.agents import Teller
 from quorate.chaos.workloads.workload import Workload
 from quorate.core.errors import AgentNotFound, QuorateError, Timeout
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.hooks import shared
+from quorate.hosts.agents.model.hooks import shared
+from quorate.hosts.api.agent import Agent
 
 POLL_S = 0.005
 CALL_S = 30.0

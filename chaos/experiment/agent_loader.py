@@ -11,12 +11,12 @@ from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
 
-from quorate.core.class_loader import load_class
 from quorate.core.errors import UnknownClass, UsageError
-from quorate.hosts.agents.api.agent import Agent
+from quorate.core.system.class_loader import load_class
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.model.classes import AgentBaseTypes, inspect_class
-from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.agents.model.classes import AgentBaseTypes, inspect_class
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.api.agent import Agent
 
 
 def _search_first(folder: Path) -> None:

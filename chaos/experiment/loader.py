@@ -18,7 +18,7 @@ from quorate.chaos.experiment.parse_timeline import read_timeline
 from quorate.chaos.experiment.source_text import Place, Source
 from quorate.chaos.live.runner.options import HOSTS_MAX
 from quorate.core.errors import UsageError
-from quorate.hosts.runtime.wiring import raft_config_of
+from quorate.hosts.node.runtime.wiring import raft_config_of
 from quorate.hosts.settings.config import Settings, check_host_id, make_settings
 from quorate.hosts.settings.value_checks import checked_path
 

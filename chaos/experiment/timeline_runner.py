@@ -24,7 +24,7 @@ from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults.partitions import around, between
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.report import units
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait
 
 LEADER_S = 5.0
 """How long an action waits for an election, if it needs to know the leader."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from quorate.chaos.report.run_data import Call
 from quorate.consistency.check.verdict import Word
-from quorate.core.codec import decode_value
+from quorate.core.values.codec import decode_value
 
 REASON_CHARS_MAX = 1000
 

@@ -13,8 +13,8 @@ from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.workload import MixWorkload, workload_for
 from quorate.chaos.live.cluster import worker
 from quorate.chaos.process.worker import Command
-from quorate.core.tasks import shield
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.core.system.tasks import shield
+from quorate.hosts.settings.loop import run as run_loop
 
 
 def settings_for(experiment: Experiment) -> dict[str, Any]:

@@ -23,7 +23,7 @@ from quorate.chaos.workloads.workload import Invoke, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.store.levels import bounded
-from quorate.core.codec import encode_value
+from quorate.core.values.codec import encode_value
 from quorate.hosts.testing.cluster_programs import HostPrograms
 
 if TYPE_CHECKING:

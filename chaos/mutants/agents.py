@@ -14,16 +14,15 @@ from quorate.chaos.mutants.mutant import (
     live_only,
     mutant,
 )
-from quorate.core.clock import NO_TIMER
+from quorate.core.coordination import lease_keeper
 from quorate.core.errors import QuorateError
-from quorate.core.group import lease_keeper
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands, lease_clock, machine
 from quorate.core.machine.agents.commit import AgentCommit
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.results import Result
-from quorate.hosts.agents import components
+from quorate.core.system.clock import NO_TIMER
 from quorate.hosts.agents.activation import shared_commit
 from quorate.hosts.agents.directory import host_lease
 from quorate.hosts.agents.directory.directory import Change, Directory
@@ -37,15 +36,16 @@ from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.send_order import HeldMessages
 from quorate.hosts.agents.migration.source import MigrationSource
 from quorate.hosts.agents.migration.target import MigrationTarget
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.lifecycle import NO_MOVE
+from quorate.hosts.agents.model.message import Message
 from quorate.hosts.agents.placement import placement
 from quorate.hosts.agents.placement.failover import FailoverPlacer
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timer, Timers
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.lifecycle import NO_MOVE
-from quorate.hosts.model.message import Message
+from quorate.hosts.node.engine import components
 
 OVERTAKEN_OF = 7
 WAITS_S = 0.02

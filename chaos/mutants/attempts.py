@@ -6,9 +6,9 @@ from typing import Any
 
 from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.chaos.patches import Change
-from quorate.core import retry_policy
+from quorate.core.calls import retry_policy
 from quorate.core.group.cluster_time import ClusterTime
-from quorate.hosts.model.crashes import CrashRecord
+from quorate.hosts.agents.model.crashes import CrashRecord
 
 
 def _no_wait_s(*_: object) -> float:

@@ -7,16 +7,16 @@ from math import inf
 from typing import Any
 
 from quorate.chaos.mutants.mutant import HOLDING, LiveTest, live_only, mutant
+from quorate.core.coordination import barriers, claims, lease_keeper, leases
+from quorate.core.coordination.guard_and_barrier_rows import Row
+from quorate.core.coordination.guards import guards, ledger, local_quota
+from quorate.core.coordination.lease_validity import LeaseValidity
 from quorate.core.errors import Unavailable
-from quorate.core.group import barriers, claims, lease_keeper, leases
-from quorate.core.group.guard_and_barrier_rows import Row
-from quorate.core.group.guards import guards, ledger, local_quota
-from quorate.core.group.lease_validity import LeaseValidity
 from quorate.core.machine import locks, machine
 from quorate.core.machine.claim_checks import ClaimChecks
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.machine.records import Claimant
-from quorate.hosts.client import interface
+from quorate.hosts.api import client as interface
 
 EARLY_RATIO = 0.5
 

@@ -12,9 +12,9 @@ from quorate.consistency.replica.identity import ActorSelector
 from quorate.core.raft.entries import pack_configuration
 from quorate.core.raft.leader import Leadership
 from quorate.core.raft.members import Configuration
-from quorate.hosts.backup import recover, revisions
-from quorate.hosts.backup.create import BackupJob
-from quorate.hosts.backup.info import Recovery
+from quorate.hosts.node.backup import recover, revisions
+from quorate.hosts.node.backup.create import BackupJob
+from quorate.hosts.node.backup.info import Recovery
 
 
 def keeps_the_old_log(survivor: recover.Survivor, *more: Any) -> None:

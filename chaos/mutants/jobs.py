@@ -14,11 +14,11 @@ from quorate.core.machine.jobs import jobs as machine_jobs
 from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.core.machine.results import Result
+from quorate.hosts.node.runtime import runtime
 from quorate.hosts.queues import maintenance, queue
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.worker_messages import PutOptions, View
 from quorate.hosts.queues.writes import Running
-from quorate.hosts.runtime import runtime
 
 
 def accepts_any_token(row: JobRow, token: int, verb: str) -> bool:

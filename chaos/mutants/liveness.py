@@ -7,8 +7,8 @@ from collections.abc import Callable
 from quorate.chaos.mutants.agents import expire_without_a_majority
 from quorate.chaos.mutants.mutant import Mutant, do_nothing
 from quorate.chaos.patches import Change
+from quorate.core.coordination.lease_keeper import LeaseKeeper
 from quorate.core.group.group import Group
-from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.machine.lease_clock import LeaseClock
 from quorate.core.raft import leader
 from quorate.core.raft.leadership_transfer import LeadershipTransfer

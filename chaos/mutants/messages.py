@@ -9,19 +9,19 @@ from typing import Any
 from quorate.chaos.mutants.mutant import (
     mutant,
 )
-from quorate.core import retry as retries
+from quorate.core.calls import retry as retries
+from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.core.retry import OutcomeTracker
-from quorate.hosts.agents import components
 from quorate.hosts.agents.directory.directory import Change
 from quorate.hosts.agents.messaging import calls
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
+from quorate.hosts.agents.model.durable_message import target_of
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.reminders.due_queue import Delivery
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.state import agent_state
 from quorate.hosts.agents.state.deduplication import StoredResults
-from quorate.hosts.model.durable_message import target_of
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.node.engine import components
 
 
 class ForgetfulResults(StoredResults):

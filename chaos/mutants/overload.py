@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.chaos.mutants.mutant import Mutant, do_nothing
-from quorate.core.admission import Admission
+from quorate.core.calls.admission import Admission
 
 _NO_REFUSALS = (Admission, "on_arrival", do_nothing), (Admission, "on_start", do_nothing)
 _AGENT_BURST = {"work": "agent", "bottleneck": "constant turns"}

@@ -11,18 +11,18 @@ from contextvars import Context
 from typing import Any
 
 from quorate.chaos.mutants.mutant import NO_SUBJECT, Mutant
-from quorate.core import codec
-from quorate.hosts.agents.runs import call_scopes, child_links, children, compensation, retention
-from quorate.hosts.agents.runs.call_scopes import BodyScope
-from quorate.hosts.agents.runs.doubtful_steps import DoubtfulSteps
-from quorate.hosts.agents.runs.execution import RunExecution
-from quorate.hosts.agents.runs.journal import Journal
-from quorate.hosts.agents.runs.replay.body import Body
-from quorate.hosts.agents.runs.replay.history import History
-from quorate.hosts.agents.runs.replay.sequencer import Sequencer
-from quorate.hosts.agents.runs.replay.tasks import BlockedOn
-from quorate.hosts.agents.runs.rows import kind_of
-from quorate.hosts.agents.runs.waits import Wait, Waits
+from quorate.core.values import codec
+from quorate.hosts.runs import call_scopes, child_links, children, compensation, retention
+from quorate.hosts.runs.call_scopes import BodyScope
+from quorate.hosts.runs.doubtful_steps import DoubtfulSteps
+from quorate.hosts.runs.execution import RunExecution
+from quorate.hosts.runs.journal import Journal
+from quorate.hosts.runs.replay.body import Body
+from quorate.hosts.runs.replay.history import History
+from quorate.hosts.runs.replay.sequencer import Sequencer
+from quorate.hosts.runs.replay.tasks import BlockedOn
+from quorate.hosts.runs.rows import kind_of
+from quorate.hosts.runs.waits import Wait, Waits
 
 MUTANTS: list[Mutant] = []
 Bug = Callable[..., Any]

@@ -41,8 +41,9 @@ from quorate.core.raft.progress import Mode, Progress, committed_by
 from quorate.core.raft.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from quorate.core.raft.state import Snapshot
 from quorate.core.storage.folder import make_folder
-from quorate.hosts.datadir import folder, reserve
-from quorate.hosts.runtime import runtime
+from quorate.hosts.node.datadir import folder
+from quorate.hosts.node.disk_space import reserve
+from quorate.hosts.node.runtime import runtime
 
 FILLING = {"kinds": ("fill_disks",)}
 LATE_S = 0.5

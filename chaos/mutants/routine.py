@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 from quorate.chaos.mutants.mutant import Mutant, do_nothing
-from quorate.hosts.agents.runs.step_gate import StepGate
+from quorate.hosts.runs.step_gate import StepGate
 
 MUTANTS = (Mutant("drain-cancels-steps", "routine", ((StepGate, "enter", do_nothing),)),)

@@ -11,13 +11,13 @@ from quorate.chaos.mutants.mutant import (
     LiveTest,
     mutant,
 )
+from quorate.core.calls.retry import Retry
 from quorate.core.machine import commands
-from quorate.core.retry import Retry
-from quorate.core.tasks import shield
-from quorate.hosts.agents.runs import execution, local_runs
-from quorate.hosts.agents.runs.journal import Journal, Writes
-from quorate.hosts.agents.runs.rows import StepRow, stamped
-from quorate.hosts.agents.runs.step_runner import RunningStep, StepRunner
+from quorate.core.system.tasks import shield
+from quorate.hosts.runs import execution, local_runs
+from quorate.hosts.runs.journal import Journal, Writes
+from quorate.hosts.runs.rows import StepRow, stamped
+from quorate.hosts.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.user_code.value_validation import encoded
 
 

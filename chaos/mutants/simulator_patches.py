@@ -24,7 +24,6 @@ from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskImage
 from quorate.chaos.virtual.stores import settings
 from quorate.chaos.virtual.time import Incarnation
 from quorate.consistency.replica.identity import IDENTITY
-from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.core.machine.commands import (
     COMMAND_VERSION,
@@ -39,6 +38,7 @@ from quorate.core.raft.journal import Journal
 from quorate.core.raft.journal_records import KEY
 from quorate.core.raft.state import Done, Results
 from quorate.core.raft.state_adapter import StateAdapter
+from quorate.core.values import codec
 from quorate.core.wire.frames import chunk_frame
 from quorate.core.wire.send_queues import SendQueues
 

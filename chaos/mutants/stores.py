@@ -29,10 +29,10 @@ from quorate.consistency.replica.tombstone_collector import Collector
 from quorate.consistency.store.catalog import Catalog
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
-from quorate.hosts.datadir import folder
-from quorate.hosts.datadir.folder import STORES, StoreFolder
-from quorate.hosts.stores import components as store_components
-from quorate.hosts.stores.components import StoreParts
+from quorate.hosts.node.datadir import folder
+from quorate.hosts.node.datadir.folder import STORES, StoreFolder
+from quorate.hosts.node.stores import components as store_components
+from quorate.hosts.node.stores.components import StoreParts
 
 Entry = tuple[int, int, int, int]
 SKIPPED_OF = 20

@@ -10,7 +10,7 @@ from quorate.chaos.mutants.mutant import (
     LiveTest,
     mutant,
 )
-from quorate.hosts.agents import components
+from quorate.hosts.node.engine import components
 from quorate.hosts.topics import topics
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.message_index import Log

@@ -25,7 +25,7 @@ from typing import Any
 from quorate.chaos.process import json_lines
 from quorate.chaos.process.environment import child_environment
 from quorate.chaos.process.errors import ChildFailed
-from quorate.core.tasks import resolve, shield
+from quorate.core.system.tasks import resolve, shield
 
 START_S = 30.0
 COMMAND_S = 30.0

@@ -16,7 +16,7 @@ from typing import Any
 
 from quorate.chaos.process import json_lines
 from quorate.core.errors import QuorateError
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait
 
 Command = dict[str, Any]
 Handler = Callable[[Command], Awaitable[Any]]

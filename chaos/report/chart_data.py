@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from quorate.chaos.report.run_data import Call
 from quorate.chaos.report.time_buckets import Grid
-from quorate.core.histogram import percentile
+from quorate.core.structures.histogram import percentile
 
 OPERATIONS_MAX = 6
 """The number of series in a chart. Rarer operations are combined."""

@@ -12,11 +12,11 @@ from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.core.errors import Unavailable
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
-from quorate.core.tasks import shield
-from quorate.hosts.backup.database_copies import Copies, Copy
-from quorate.hosts.backup.restore import NO_LOOP
-from quorate.hosts.datadir.folder import DataFolder
-from quorate.hosts.stores.stores import Stores
+from quorate.core.system.tasks import shield
+from quorate.hosts.node.backup.restore import NO_LOOP
+from quorate.hosts.node.datadir.folder import DataFolder
+from quorate.hosts.node.runtime.database_copies import Copies, Copy
+from quorate.hosts.node.stores.stores import Stores
 
 T = TypeVar("T")
 

@@ -17,17 +17,17 @@ from quorate.chaos.virtual.disk import MachineDisk
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.storage.disk_model import DiskImage, DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
-from quorate.core.clock import Scheduler
 from quorate.core.raft.journal import TABLES as LOG_TABLES
 from quorate.core.storage.engine import Engine
-from quorate.hosts.backup.create import BackupJob
-from quorate.hosts.backup.environment import Disks
-from quorate.hosts.backup.info import Recovery
-from quorate.hosts.backup.reader import BackupFile
-from quorate.hosts.backup.recover import go_alone, plan_for, read_survivor
-from quorate.hosts.backup.restore import RestoredHost, RestoreJob
-from quorate.hosts.datadir.folder import LOG, STORES
-from quorate.hosts.host import Host
+from quorate.core.system.clock import Scheduler
+from quorate.hosts.node.backup.create import BackupJob
+from quorate.hosts.node.backup.environment import Disks
+from quorate.hosts.node.backup.info import Recovery
+from quorate.hosts.node.backup.reader import BackupFile
+from quorate.hosts.node.backup.recover import go_alone, plan_for, read_survivor
+from quorate.hosts.node.backup.restore import RestoredHost, RestoreJob
+from quorate.hosts.node.datadir.folder import LOG, STORES
+from quorate.hosts.node.host import Host
 
 # --- backup ---------------------------------------------------------------------------------------
 

@@ -29,8 +29,8 @@ from quorate.chaos.virtual.stores.partitions import PartitionsSubject
 from quorate.chaos.virtual.stores.subject import StoresSubject
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.workload import subject_for
-from quorate.core.class_loader import load_class
 from quorate.core.errors import UsageError
+from quorate.core.system.class_loader import load_class
 
 SUBJECTS: dict[str, type[Subject]] = {
     MixedSubject.name: MixedSubject,

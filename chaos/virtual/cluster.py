@@ -32,7 +32,7 @@ from quorate.chaos.virtual.time import MachineClock, Process, SkippingProcess
 from quorate.chaos.virtual.time_skip import skip_of
 from quorate.chaos.virtual.world import HOST_IDS, World
 from quorate.core.errors import ConfigError, QuorateError, UsageError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from quorate.hosts.testing.cluster import Cluster
 from quorate.hosts.testing.cluster_programs import HostPrograms
 from quorate.hosts.testing.rolling_restart import WAIT_S, restart_when_safe

@@ -27,9 +27,9 @@ from quorate.chaos.virtual.network import SILENCE_S, Link
 from quorate.chaos.virtual.stdlib_patches import MISSING, has_time_machine
 from quorate.chaos.virtual.time_skip import skip_time
 from quorate.core.errors import QuorateError
-from quorate.hosts.agents.runs.steps import check_seconds
-from quorate.hosts.host import Host
-from quorate.hosts.pytest_plugin import Hooks, RunningCluster, Test
+from quorate.hosts.node.host import Host
+from quorate.hosts.runs.steps import check_seconds
+from quorate.hosts.testing.pytest_plugin import Hooks, RunningCluster, Test
 
 TEST_S = 3600.0
 """The time limit of an `async def` test, in virtual seconds."""

@@ -18,7 +18,6 @@ from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskImage, Dis
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.chaos.virtual.storage.memory_snapshots import MemorySnapshotStore, SnapshotDisk
 from quorate.consistency.replica.replica import LOG_TABLES, STATE_TABLES
-from quorate.core.clock import Scheduler
 from quorate.core.errors import CorruptStorage
 from quorate.core.machine.store import TABLES as MACHINE_TABLES
 from quorate.core.raft.journal import TABLES, Journal
@@ -26,7 +25,8 @@ from quorate.core.raft.state_adapter import StateAdapter
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
 from quorate.core.storage.state_store import StateStore
-from quorate.hosts.datadir.folder import DataFolder, StoreFolder
+from quorate.core.system.clock import Scheduler
+from quorate.hosts.node.datadir.folder import DataFolder, StoreFolder
 from quorate.hosts.settings.config import Settings
 
 FIRST_GENERATION = "state-000001"

@@ -23,8 +23,8 @@ from unittest.mock import patch
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.disk import VirtualFolder
 from quorate.core.raft.config import RaftConfig
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.host import Host
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.node.host import Host
 
 ROUND_S = 10.0
 SAMPLES = 16
@@ -68,7 +68,7 @@ def short_histories() -> Generator[None]:
         patch.object(RaftConfig, "within", within),
         patch("quorate.core.machine.watch_history.EVENTS_RING_EVENTS", KEPT),
         patch("quorate.core.machine.watch_history.EVENTS_LUMP_REVISIONS", KEPT),
-        patch("quorate.hosts.agents.api.agents.PROXIES_KEPT", KEPT // 10),
+        patch("quorate.hosts.api.agents.PROXIES_KEPT", KEPT // 10),
         patch("quorate.hosts.agents.directory.directory.ENDED_RECORDS_MAX", KEPT // 10),
         patch("quorate.hosts.agents.ownership.ownership.REASONS_KEPT", KEPT // 10),
         patch("quorate.consistency.replica.key_states.POINTS_MAX", KEPT // 10),

@@ -10,8 +10,8 @@ from typing import Any
 
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.world import World
-from quorate.core.group.claims import Claim
-from quorate.hosts.model.lifecycle import Status
+from quorate.core.coordination.claims import Claim
+from quorate.hosts.agents.model.lifecycle import Status
 
 CHECK_S = 0.02
 

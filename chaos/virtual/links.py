@@ -11,8 +11,8 @@ from typing import Any, cast
 
 from quorate.chaos.virtual.network import MeshNetwork
 from quorate.chaos.virtual.time import Process
-from quorate.core import codec
 from quorate.core.errors import InvariantBroken
+from quorate.core.values import codec
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.handshake import Code
 from quorate.core.wire.limits import Lane

@@ -22,8 +22,8 @@ from quorate.chaos.virtual.time import EventQueue, MachineClock, Process
 from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.faults import StorageFaults
 from quorate.hosts.agents.placement.placement import nothing_measured
-from quorate.hosts.host import Host
-from quorate.hosts.runtime.dependencies import HostDependencies
+from quorate.hosts.node.host import Host
+from quorate.hosts.node.runtime.dependencies import HostDependencies
 from quorate.hosts.settings.config import Settings
 
 PLACE = Path("on-a-simulated-disk")

@@ -23,10 +23,10 @@ from weakref import WeakKeyDictionary
 from quorate.chaos.patches import Change
 from quorate.chaos.virtual.time import Act, EventQueue, Incarnation, MachineClock, SkippingProcess
 from quorate.core.group.loop_guard import LoopGuard
-from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
-from quorate.hosts.agents.runs.replay.tasks import StableHashTask
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from quorate.hosts.queues.queue import Queue
+from quorate.hosts.runs.replay.scheduler import BodyScheduler
+from quorate.hosts.runs.replay.tasks import StableHashTask
 from quorate.hosts.testing.cluster_programs import is_library
 from quorate.hosts.topics.topic import TopicWatch
 

@@ -12,9 +12,9 @@ from itertools import chain
 from typing import Any
 
 from quorate.chaos.virtual.shared_nemesis import SharedNemesis
-from quorate.core.group.lease_validity import DRIFT_RATIO
-from quorate.core.group.leases import Lease
-from quorate.hosts.host import Host
+from quorate.core.coordination.lease_validity import DRIFT_RATIO
+from quorate.core.coordination.leases import Lease
+from quorate.hosts.node.host import Host
 
 PAUSE_PROBABILITY = 0.5
 """How often a holder is paused instead of isolated. A pause also meets a lock that is brief."""

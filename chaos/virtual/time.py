@@ -26,11 +26,11 @@ APPLICATION_CLOCKS = frozenset(
     f"quorate.{module}"
     for module in """
     chaos.virtual.loop chaos.virtual.stdlib_patches consistency.versions.hlc
-    consistency.cache.cache_lookup consistency.cache.cache_watcher core.group.guards.circuit
-    core.group.guards.local_quota hosts.queues.maintenance
+    consistency.cache.cache_lookup consistency.cache.cache_watcher core.coordination.guards.circuit
+    core.coordination.guards.local_quota hosts.queues.maintenance
     core.group.cluster_time core.group.request_id_expiry core.group.time_keeper
-    hosts.agents.reminders.timers hosts.agents.runs.execution hosts.agents.runs.replay.scheduler
-    hosts.agents.runs.replay.sequencer hosts.agents.runs.waits hosts.topics.background
+    hosts.agents.reminders.timers hosts.runs.execution hosts.runs.replay.scheduler
+    hosts.runs.replay.sequencer hosts.runs.waits hosts.topics.background
     """.split()  # noqa: SIM905
 )
 """The modules whose monotonic clock counts skipped time. They share no reading with the others."""

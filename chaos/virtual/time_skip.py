@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.chaos.virtual.processes import PRODUCT_MODULES
 from quorate.chaos.virtual.time import APPLICATION_CLOCKS, SkipEffect
-from quorate.hosts.agents.runs.schedules import DUE
+from quorate.hosts.runs.schedules import DUE
 from quorate.hosts.testing.cluster_programs import LOOP_MODULES
 
 if TYPE_CHECKING:
     from quorate.chaos.virtual.world import World
-    from quorate.hosts.host import Host
-    from quorate.hosts.runtime.runtime import Runtime
+    from quorate.hosts.node.host import Host
+    from quorate.hosts.node.runtime.runtime import Runtime
 
 IDLE_S: Final = 0.5
 """The cluster is idle if nothing has happened for this long."""

@@ -21,7 +21,7 @@ from quorate.chaos.virtual.network import LinkProfile, MeshNetwork
 from quorate.chaos.virtual.time import EventQueue
 from quorate.chaos.virtual.transcript import Transcript
 from quorate.core.errors import StorageFull
-from quorate.hosts.agents.runs import step_runner
+from quorate.hosts.runs import step_runner
 from quorate.hosts.user_code import failures
 from quorate.hosts.user_code.event_loop_affinity import warn_once
 

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from quorate.chaos.workloads.workload import CALL_S
-from quorate.core import codec
+from quorate.core.calls.retry import Retry
 from quorate.core.machine.timestamped_records import read_stamped
-from quorate.core.retry import Retry
+from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
-from quorate.core.group.txn import If, Then, get, put, version
+from quorate.core.coordination.txn import If, Then, get, put, version
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from quorate.chaos.workloads.workload import Workload
-from quorate.core.class_loader import load_class
 from quorate.core.errors import UsageError
+from quorate.core.system.class_loader import load_class
 
 WORKLOADS: dict[str, str] = {
     name: f"quorate.chaos.workloads.{name}:{name.capitalize()}Workload"

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from quorate.chaos.workloads.agent_ledger import BOOK, committed_books, move, start_missing
 from quorate.chaos.workloads.workload import CALL_S
 from quorate.consistency.check.history import Operation
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import AgentError, QuorateError
 from quorate.core.machine.jobs.job_commands import OUTBOX
-from quorate.core.retry import Retry
-from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client

@@ -17,12 +17,12 @@ from quorate.chaos.workloads.outcome_checker import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import QuorateError
-from quorate.core.retry import Retry
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client
-    from quorate.hosts.agents.api.agent import Agent
+    from quorate.hosts.api.agent import Agent
     from quorate.hosts.queues.queue import Queue
 
 QUEUE = "work"

@@ -26,13 +26,13 @@ from quorate.chaos.workloads.outcome_checker import failed_but_applied
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import QuorateError
 from quorate.core.machine.machine import Machine as GroupState
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.core.retry import Retry
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.durable_message import read_message
-from quorate.hosts.model.hooks import shared
+from quorate.hosts.agents.model.durable_message import read_message
+from quorate.hosts.agents.model.hooks import shared
+from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client

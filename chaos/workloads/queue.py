@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.hooks import shared
+from quorate.hosts.agents.model.hooks import shared
+from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client

@@ -29,11 +29,11 @@ from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import QuorateError, Unavailable
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.runs.rows import OVER, STEPS, read_step, step_key
-from quorate.hosts.agents.runs.run import Run
-from quorate.hosts.agents.runs.steps import sleep, step
-from quorate.hosts.model.durable import durable, request_id
+from quorate.hosts.agents.model.durable import durable, request_id
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.runs.rows import OVER, STEPS, read_step, step_key
+from quorate.hosts.runs.run import Run
+from quorate.hosts.runs.steps import sleep, step
 
 STEPS_MAX = 9
 FAILING = 0.2

@@ -18,12 +18,12 @@ from quorate.chaos.workloads.workload import CALL_S, Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import AgentError, QuorateError
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.topic_messages import Message, on
+from quorate.hosts.agents.model.topic_messages import Message, on
+from quorate.hosts.api.agent import Agent
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client
-    from quorate.hosts.host import Host
+    from quorate.hosts.node.host import Host
 
 TOPIC = "news"
 DESKS = tuple("012345")

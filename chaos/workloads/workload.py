@@ -10,7 +10,7 @@ from quorate.consistency.check.verdict import Verdict
 
 if TYPE_CHECKING:
     from quorate.chaos.live.cluster.client import Client
-    from quorate.hosts.agents.api.agent import Agent
+    from quorate.hosts.api.agent import Agent
 
 CALL_S = 3.0
 """The timeout of a workload's calls, in seconds."""

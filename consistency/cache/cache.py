@@ -32,18 +32,18 @@ from quorate.consistency.cache.records import (
     Flight,
     failure_of,
 )
-from quorate.core import codec
+from quorate.core.calls.public_api import PublicApi
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.coordination.leases import Leases
 from quorate.core.errors import Timeout
 from quorate.core.group.group import Group
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.group.leases import Leases
 from quorate.core.machine import commands
-from quorate.core.public_api import PublicApi
-from quorate.core.retry import OutcomeTracker
-from quorate.core.tasks import end_tasks, shield
-from quorate.core.timeouts import time_limit
-from quorate.core.typed import D, results
-from quorate.core.typed.defaults import own_copy
+from quorate.core.system.tasks import end_tasks, shield
+from quorate.core.system.timeouts import time_limit
+from quorate.core.values import codec
+from quorate.core.values.typed import D, results
+from quorate.core.values.typed.defaults import own_copy
 
 T = TypeVar("T")
 MaybeAwaitable: TypeAlias = "Awaitable[MaybeAwaitable[T]] | T"

@@ -23,12 +23,12 @@ from quorate.consistency.cache.records import (
     encode_failure,
     encode_flight,
 )
+from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import LeaseExpired, QuorateError
 from quorate.core.group.group import Group
-from quorate.core.group.leases import Lease, Leases
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
-from quorate.core.tasks import cancel_and_wait, retrieve_error, shield
+from quorate.core.system.tasks import cancel_and_wait, retrieve_error, shield
 
 FLIGHT_ID_BYTES = 12
 RELEASE_TIMEOUT_S = 2.0

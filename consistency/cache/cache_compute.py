@@ -22,11 +22,11 @@ from quorate.consistency.cache.records import (
     Flight,
     describe,
 )
-from quorate.core import codec
+from quorate.core.coordination.cancel_scope import CancelScope
+from quorate.core.coordination.leases import Lease
 from quorate.core.errors import LimitExceeded, QuorateError, StorageFull, Unavailable
-from quorate.core.group.cancel_scope import CancelScope
 from quorate.core.group.group import Group
-from quorate.core.group.leases import Lease
+from quorate.core.values import codec
 
 Compute = Callable[[], Awaitable[Any]] | Callable[[], Any]
 

@@ -20,8 +20,8 @@ from quorate.consistency.cache.records import (
     Entry,
     Flight,
 )
-from quorate.core.clock import Clock
 from quorate.core.machine.machine import Machine
+from quorate.core.system.clock import Clock
 
 Verdict = Literal["fresh", "stale", "none"]
 """`stale` means that the value may be served while it is refreshed."""

@@ -24,7 +24,7 @@ from quorate.consistency.cache.records import (
 from quorate.core.errors import Compacted, QuorateError, Stopped
 from quorate.core.group.group import Group
 from quorate.core.group.watch import Event, Watch
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait
 
 LOAD_PAGE_RECORDS = 64
 SWEEP_BATCH_ENTRIES = 64

@@ -8,9 +8,9 @@ from typing import Any
 from quorate.consistency.cache.cache import Cache
 from quorate.consistency.cache.dependencies import AskOwners
 from quorate.consistency.cache.options import CacheOptions, make_options
+from quorate.core.coordination.leases import Leases
 from quorate.core.errors import ConfigError, LimitExceeded, Stopped
 from quorate.core.group.group import Group
-from quorate.core.group.leases import Leases
 
 CACHES_MAX = 1000
 

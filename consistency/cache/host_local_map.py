@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from quorate.core.coordination.read_modify_write import applied
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.core.group.read_modify_write import applied
-from quorate.core.typed import D
-from quorate.core.typed.defaults import own_copy
+from quorate.core.values.typed import D
+from quorate.core.values.typed.defaults import own_copy
 
 ENTRIES_MAX = 1_000_000
 

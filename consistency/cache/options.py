@@ -13,7 +13,7 @@ from quorate.consistency.cache.records import (
     VALUE_BYTES_MAX,
 )
 from quorate.core.errors import ConfigError, LimitExceeded, UsageError
-from quorate.core.value_checks import check_text
+from quorate.core.values.value_checks import check_text
 
 Level = Literal["linearizable", "local"]
 TTL_S_MAX = 30 * 24 * 3600.0

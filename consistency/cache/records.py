@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core import codec
 from quorate.core.errors import Refused, UsageError
-from quorate.core.value_checks import writable
+from quorate.core.values import codec
+from quorate.core.values.value_checks import writable
 
 FORMAT: Final = 1
 ENTRY_MARK: Final = "="

@@ -7,7 +7,7 @@ from typing import Any, Generic, Protocol, Unpack
 
 from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
-from quorate.core.typed import D, V
+from quorate.core.values.typed import D, V
 
 
 class Writable(Protocol):

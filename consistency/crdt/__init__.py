@@ -16,7 +16,7 @@ from quorate.consistency.crdt import counters, maps, registers, sequences, sets
 from quorate.consistency.crdt.base import BY_CODE, BY_KIND, Crdt, UnknownType
 from quorate.consistency.crdt.values import listed
 from quorate.consistency.versions.context import CausalContext
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 __all__ = ["KINDS", "Crdt", "UnknownType", "decode", "new"]
 

@@ -16,8 +16,8 @@ from typing import Any, ClassVar, Final, Self
 
 from quorate.consistency.crdt.values import count_text
 from quorate.consistency.versions.context import GREATEST_SEQ, CausalContext
-from quorate.core.codec import Malformed
 from quorate.core.errors import InvariantBroken, UsageError, WrongType
+from quorate.core.values.codec import Malformed
 
 BY_KIND: Final[dict[str, type[Crdt]]] = {}
 BY_CODE: Final[dict[int, type[Crdt]]] = {}

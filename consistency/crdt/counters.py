@@ -21,8 +21,8 @@ from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, TOTAL_BITS_MAX
 from quorate.consistency.crdt.values import listed, named, natural, whole
 from quorate.consistency.versions.context import GREATEST_ACTOR, GREATEST_SEQ, inside
-from quorate.core.codec import Malformed
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.values.codec import Malformed
 
 BRIEF_PARTS = 7
 SMALL_AMOUNT = 1 << 30

@@ -14,7 +14,7 @@ from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.overlay import Overlay
 from quorate.consistency.crdt.values import listed, named, natural
 from quorate.consistency.versions.context import CausalContext, Spans, inside
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 P = TypeVar("P")
 

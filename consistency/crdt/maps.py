@@ -19,8 +19,8 @@ from quorate.consistency.crdt.limits import MAP_DEPTH_MAX, MAP_KEY_BYTES_MAX, MA
 from quorate.consistency.crdt.overlay import Overlay
 from quorate.consistency.crdt.values import FIELD, listed
 from quorate.consistency.versions.context import CausalContext
-from quorate.core.codec import Malformed
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
+from quorate.core.values.codec import Malformed
 
 
 class OrMap(Crdt):

@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 from quorate.consistency.crdt.dot_store import DotStore
 from quorate.consistency.crdt.limits import REGISTER_BYTES_MAX
 from quorate.consistency.crdt.values import element_bytes, listed, natural, shown, value_bytes
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 Stamped = tuple[int, bytes]
 

@@ -22,7 +22,7 @@ from quorate.consistency.crdt.limits import PATH_LEVELS_MAX, PATH_LEVELS_TOTAL_M
 from quorate.consistency.crdt.positions import LEVEL, SPACE, Place
 from quorate.consistency.crdt.values import listed, named, natural, value_bytes, whole
 from quorate.consistency.versions.context import GREATEST_ACTOR, CausalContext
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 Item = tuple[Place, int, bytes]
 Dots = Mapping[int, Mapping[int, Item]]

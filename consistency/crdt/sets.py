@@ -22,8 +22,8 @@ from quorate.consistency.crdt.values import (
     value_bytes,
 )
 from quorate.consistency.versions.context import CausalContext
-from quorate.core.codec import Malformed
 from quorate.core.errors import LimitExceeded, Unreadable
+from quorate.core.values.codec import Malformed
 
 Dots = tuple[tuple[int, int], ...]
 _DECIMALS = (b"\xc4", b"+\xc4")

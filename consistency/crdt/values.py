@@ -13,7 +13,8 @@ from decimal import Decimal
 from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: only the type of a value
 
-from quorate.core.codec import (
+from quorate.core.errors import LimitExceeded
+from quorate.core.values.codec import (
     Malformed,
     decode_value,
     encode_value,
@@ -21,7 +22,6 @@ from quorate.core.codec import (
     show_value,
     without_details,
 )
-from quorate.core.errors import LimitExceeded
 
 FIELD: Final = b"\xff"
 """Precedes the name of a map's field in a read. No encoded value starts with this byte."""

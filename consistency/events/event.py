@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, Generic, NamedTuple, cast
 
-from quorate.core import value_checks
-from quorate.core.codec import show_parts
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
-from quorate.core.typed import V
+from quorate.core.values import value_checks
+from quorate.core.values.codec import show_parts
+from quorate.core.values.typed import V
 
 FORMAT: Final = 1
 STRONG: Final = "strong"

@@ -17,8 +17,8 @@ from quorate.consistency.events.snapshot_policy import (
     Snapshot,
     Target,
 )
-from quorate.core import codec
 from quorate.core.errors import QuorateError, Unavailable, Unreadable
+from quorate.core.values import codec
 
 
 class FoldRunner:

@@ -17,17 +17,18 @@ from quorate.consistency.events.snapshot_policy import FoldFunction, Target
 from quorate.consistency.events.strong import StrongStrand
 from quorate.consistency.store.levels import PlainLevel, ReadLevel, default_level
 from quorate.consistency.store.options import check_session
-from quorate.core import codec, tracing
-from quorate.core.acting_instance import refuse_if_replaced
-from quorate.core.background_calls import resends_refusals
+from quorate.core.calls.acting_instance import refuse_if_replaced
+from quorate.core.calls.background_calls import resends_refusals
+from quorate.core.calls.pagination import ALL_ROWS, PageBudget, check_limit, too_long
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.fingerprints import read_listing
 from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
-from quorate.core.pagination import ALL_ROWS, PageBudget, check_limit, too_long
-from quorate.core.retry import Retry
-from quorate.core.typed import UNTYPED, TypeForm, V, check_type
+from quorate.core.telemetry import tracing
+from quorate.core.values import codec
+from quorate.core.values.typed import UNTYPED, TypeForm, V, check_type
 
 _READ = "EventLog.read"
 READ_EVENTS_MAX = 10_000

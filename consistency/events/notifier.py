@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from quorate.consistency.events.log_storage import LogStorage
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait
 
 POLL_S = 0.25
 """A host is not told of changes to keys that it does not own, so it asks this often."""

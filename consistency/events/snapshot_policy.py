@@ -13,8 +13,8 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from quorate.consistency.events.event import Event, Version, counted, covers
-from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.values import codec
 
 FORMAT: Final = 1
 SLOTS: Final = 4

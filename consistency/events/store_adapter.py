@@ -15,11 +15,11 @@ from quorate.consistency.store.options import check_session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.writes import wait_for_actor
-from quorate.core import codec
 from quorate.core.errors import NoQuorum, Unreadable
 from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
+from quorate.core.values import codec
 
 
 class BaseLogStorage:

@@ -23,14 +23,14 @@ from quorate.consistency.events.event import (
 )
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.store.levels import add_advice
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
-from quorate.core.fence import Fence, batch_key, current_fence, fenced_by
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results
 from quorate.core.machine.machine import Machine
-from quorate.core.tasks import cancel_and_wait, resolve
+from quorate.core.system.fence import Fence, batch_key, current_fence, fenced_by
+from quorate.core.system.tasks import cancel_and_wait, resolve
+from quorate.core.values import codec
 
 BATCH_EVENTS_MAX = 60
 """An event takes up to two of a transaction's operations."""

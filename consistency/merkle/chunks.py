@@ -13,8 +13,8 @@ from typing import Any
 from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.ports import START, AbsorbResult, Message, Place
 from quorate.consistency.merkle.steps import STATES_MAX_KEYS, Next, Round, Step, Stop
-from quorate.core import codec
-from quorate.core.codec import Malformed
+from quorate.core.values import codec
+from quorate.core.values.codec import Malformed
 
 
 class FetchStep:

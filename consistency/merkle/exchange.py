@@ -19,8 +19,8 @@ from quorate.consistency.merkle.responder import ExchangeResponder
 from quorate.consistency.merkle.steps import Round
 from quorate.consistency.merkle.tree import PAGES
 from quorate.consistency.merkle.tree_descent import RootsStep
-from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import UsageError
+from quorate.core.system.clock import Clock, Scheduler
 
 __all__ = ["Exchange", "ExchangeConfig", "Report"]
 

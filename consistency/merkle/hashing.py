@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from quorate.consistency.merkle.ports import Replica
-from quorate.core.clock import Scheduler
+from quorate.core.system.clock import Scheduler
 
 HASHED_MAX_PAGES = 1024
 """The approximate limit per loop iteration. It equals four fully changed trees."""

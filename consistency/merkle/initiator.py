@@ -16,8 +16,8 @@ from quorate.consistency.merkle import messages
 from quorate.consistency.merkle.ports import Message, Send
 from quorate.consistency.merkle.steps import Round, Step
 from quorate.consistency.merkle.transfer import SyncStep
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import UsageError
+from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 
 
 @dataclass(frozen=True, slots=True)

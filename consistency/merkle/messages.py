@@ -36,8 +36,8 @@ from typing import Any, cast
 
 from quorate.consistency.merkle.ports import Message, Place
 from quorate.consistency.merkle.tree import PAGES, unpack
-from quorate.core import codec
-from quorate.core.codec import Malformed
+from quorate.core.values import codec
+from quorate.core.values.codec import Malformed
 
 STORES_MAX_STORES = 64
 """The limit for one `roots` request. The response has 2 KiB for each store."""

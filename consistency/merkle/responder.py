@@ -35,8 +35,8 @@ from quorate.consistency.merkle.tree import (
     PARTITION_LEVEL,
     pack,
 )
-from quorate.core import codec
-from quorate.core.codec import Malformed
+from quorate.core.values import codec
+from quorate.core.values.codec import Malformed
 
 LONG_KEYS_MAX = 100
 """The maximum number of large keys listed in one response."""

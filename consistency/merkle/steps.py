@@ -18,7 +18,7 @@ from typing import Any, Protocol
 from quorate.consistency.crdt.limits import COLLECTIONS
 from quorate.consistency.merkle.ports import Message, Replica
 from quorate.consistency.merkle.tree import BucketTree
-from quorate.core import codec
+from quorate.core.values import codec
 
 STATES_BYTES_MAX = 224 << 10
 """The size of the states in one message, to keep it under 256 KiB. One state may be larger."""

@@ -29,7 +29,7 @@ from quorate.consistency.merkle.steps import (
     weight,
 )
 from quorate.consistency.merkle.tree import BUCKETS, pack
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 
 class ListStep:

@@ -21,7 +21,7 @@ from quorate.consistency.merkle.tree import (
     pack,
 )
 from quorate.consistency.replica.states import meet
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 
 class RootsStep:

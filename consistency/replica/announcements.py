@@ -13,7 +13,7 @@ from zlib import crc32
 from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.states import Vector
-from quorate.core import codec
+from quorate.core.values import codec
 
 REPEAT_TICKS = 20
 """An unchanged progress report is repeated after this many ticks."""

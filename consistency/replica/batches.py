@@ -18,8 +18,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple, cast
 
-from quorate.core import codec
-from quorate.core.codec import Malformed
+from quorate.core.values import codec
+from quorate.core.values.codec import Malformed
 
 UPDATE_PARTS = 9
 BATCH_UPDATES_MAX = 100_000

@@ -14,7 +14,7 @@ from typing import Any, cast
 from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.versions.hlc import ClockAhead
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 
 @dataclass(eq=False, repr=False)

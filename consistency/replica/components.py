@@ -37,10 +37,10 @@ from quorate.consistency.replica.states import Vector
 from quorate.consistency.replica.tombstone_collector import Collector
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.versions.hlc import HybridClock
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import QuorateError, Stopped
 from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 
 
 class ReplicaComponents:

@@ -12,8 +12,8 @@ from typing import Any
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.key_states import CONFLICTS, REMOVED_MAX_KEYS, StoreStates
 from quorate.consistency.replica.states import RegisterEntry, entry_of
-from quorate.core import codec
 from quorate.core.storage.state_store import StateStore
+from quorate.core.values import codec
 
 LOSERS_MAX = 64
 

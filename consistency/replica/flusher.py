@@ -18,9 +18,9 @@ from typing import Any
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.key_states import META, KeyStates
 from quorate.consistency.ring.placement import Ring
-from quorate.core import codec
-from quorate.core.clock import NO_TIMER, Scheduler
 from quorate.core.errors import Stopped, StorageFull
+from quorate.core.system.clock import NO_TIMER, Scheduler
+from quorate.core.values import codec
 
 MARK = b"mark"
 Done = Callable[[Exception | None], object]

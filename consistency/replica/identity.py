@@ -21,10 +21,10 @@ from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import Vector, vector_from
 from quorate.consistency.ring.ports import COPY, EMPTY
-from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.values import codec
 
 # --------------------------------------------------------------------------------------------------
 # The current and former actors (writer IDs) of a data folder.

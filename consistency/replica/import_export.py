@@ -29,11 +29,11 @@ from quorate.consistency.replica.states import (
     state_of,
 )
 from quorate.consistency.ring.placement import PARTITIONS, Ring
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage
 from quorate.core.storage.chunked_scan import piece
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.values import codec
 
 STATE_DEPTH_MAX = 40
 _DIGEST_BYTES = 8

@@ -39,8 +39,8 @@ from quorate.consistency.replica.outgoing import message
 from quorate.consistency.replica.parts import ReplicaParts
 from quorate.consistency.replica.progress import Report
 from quorate.consistency.replica.states import Vector, joined, vector_from
-from quorate.core.codec import Malformed
 from quorate.core.errors import UsageError
+from quorate.core.values.codec import Malformed
 
 _kind_of = itemgetter(batches.KIND)
 _deps_of = itemgetter(batches.DEPS)

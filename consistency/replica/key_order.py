@@ -14,8 +14,8 @@ from typing import Protocol
 
 from quorate.consistency.ring.placement import lives_together
 from quorate.core.errors import InvariantBroken
-from quorate.core.sorted_names import SortedNames
 from quorate.core.storage.state_store import StateStore
+from quorate.core.structures.sorted_names import SortedNames
 
 KEYS = "keys"
 

@@ -25,9 +25,9 @@ from quorate.consistency.replica.key_order import KEYS, KeyOrder
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, state_on_disk
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN, bucket_of, point
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded, UsageError
 from quorate.core.storage.state_store import StateStore
+from quorate.core.values import codec
 
 META, CONFLICTS, MERKLE, DEAD = "meta", "conflicts", "merkle", "dead"
 STATE_TABLES = (KEYS, META, CONFLICTS, MERKLE, DEAD)

@@ -10,7 +10,7 @@ from quorate.consistency.crdt.delta_chunks import START, Place, alive_bytes, por
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, Vector
 from quorate.consistency.versions.context import CausalContext
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 # --------------------------------------------------------------------------------------------------
 # Buffers the parts of a large pushed update, so that readers see all of it or none.

@@ -32,7 +32,7 @@ from quorate.consistency.replica.states import (
     new_entry,
 )
 from quorate.consistency.versions.hlc import HybridClock
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     LimitExceeded,
     Overloaded,
@@ -44,7 +44,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.space_quota import SpaceQuota, is_internal
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.core.tuples import maker
+from quorate.core.structures.tuples import maker
 
 UPDATE_OVERHEAD_BYTES = 64
 

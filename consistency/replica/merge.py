@@ -33,8 +33,8 @@ from quorate.consistency.replica.states import (
     stronger_kind,
 )
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN
-from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.values import codec
 
 MS_SHIFT = 16
 _store_of = itemgetter(batches.STORE)

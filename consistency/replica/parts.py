@@ -20,7 +20,7 @@ from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.redo_log import RedoLog
 from quorate.consistency.versions.hlc import HybridClock
-from quorate.core.clock import Scheduler
+from quorate.core.system.clock import Scheduler
 
 
 class ReplicaParts(Protocol):

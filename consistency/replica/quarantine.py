@@ -18,8 +18,8 @@ from typing import Any, Final
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.key_states import META, KeyStates
 from quorate.consistency.replica.states import KeyState, state_of
-from quorate.core import codec
 from quorate.core.errors import Unreadable, UsageError
+from quorate.core.values import codec
 
 PREFIX: Final = b"aside/"
 PREFIX_END: Final = b"aside0"

@@ -17,9 +17,9 @@ from dataclasses import KW_ONLY, dataclass
 from typing import NamedTuple
 
 from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.core.clock import NO_TIMER, Scheduler, Timer
 from quorate.core.errors import StorageFailed, StorageFull
 from quorate.core.storage.engine import LogEngine, Writer
+from quorate.core.system.clock import NO_TIMER, Scheduler, Timer
 
 LOG, META = "log", "meta"
 LOG_TABLES = (LOG, META)

@@ -24,8 +24,8 @@ from quorate.consistency.replica.states import (
     vector_from,
 )
 from quorate.consistency.versions.hlc import ClockAhead
-from quorate.core.codec import Malformed
 from quorate.core.errors import UsageError
+from quorate.core.values.codec import Malformed
 
 ABSORB_ENTRIES_MAX = 100_000
 GONE = "gone"

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final, Literal, NamedTuple, cast
 
 from quorate.consistency.crdt import Crdt, decode
-from quorate.core import codec
-from quorate.core.codec import Malformed
-from quorate.core.tuples import maker
+from quorate.core.structures.tuples import maker
+from quorate.core.values import codec
+from quorate.core.values.codec import Malformed
 
 REGISTER = "register"
 ENTRIES_MAX = 4096

@@ -16,7 +16,7 @@ from quorate.consistency.replica.key_states import KeyStates, StoreStates
 from quorate.consistency.replica.merge import StateMerger
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.states import RegisterState, Vector
-from quorate.core.clock import Scheduler
+from quorate.core.system.clock import Scheduler
 
 SLICE_KEYS = 200
 """Keys examined in one event loop iteration, which takes about 2 ms."""

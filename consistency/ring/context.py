@@ -12,7 +12,7 @@ from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.merkle.ports import Send
 from quorate.consistency.ring.placement import Placement
 from quorate.consistency.ring.ports import RebalancePort
-from quorate.core.clock import Clock, Scheduler
+from quorate.core.system.clock import Clock, Scheduler
 
 REPLICAS_DEFAULT = 3
 """The replica count for the first request, which is sent even if no store is known."""

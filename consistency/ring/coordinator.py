@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from quorate.consistency.ring.placement import HOSTS_MAX_HOSTS, Ring
 from quorate.consistency.ring.ports import HostReport
-from quorate.core.clock import Clock
+from quorate.core.system.clock import Clock
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from typing import Any, cast
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.ring.context import RingContext
 from quorate.consistency.ring.placement import PARTITIONS, Placement, Shard
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 NOBODY: frozenset[str] = frozenset()
 NO_SHARDS: frozenset[Shard] = frozenset()

@@ -17,8 +17,8 @@ from quorate.consistency.ring.ports import HostReport
 from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.consistency.ring.shard_acquisition import ShardAcquisition
 from quorate.consistency.ring.shard_release import ShardRelease
-from quorate.core.clock import NO_TIMER
-from quorate.core.codec import Malformed
+from quorate.core.system.clock import NO_TIMER
+from quorate.core.values.codec import Malformed
 
 __all__ = ["Rebalancer", "RebalancerConfig", "RebalancerHooks"]
 NAMED_HOSTS_MAX = 3

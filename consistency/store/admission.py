@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from quorate.consistency.replica.replica import StoreReplica
-from quorate.core.admission import SUSTAINED_S, LineStatistics
+from quorate.core.calls.admission import SUSTAINED_S, LineStatistics
+from quorate.core.calls.link_admission import LinkAdmission, LinkSpeed
 from quorate.core.errors import Overloaded
-from quorate.core.link_admission import LinkAdmission, LinkSpeed
 from quorate.core.overload_errors import OverloadTimeout
 
 BUSY_BYTES: Final = 64 * 1024

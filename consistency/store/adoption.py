@@ -19,7 +19,7 @@ from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import NOTHING, REGISTER, View, view_of
 from quorate.core.errors import CompareFailed, StaleReplica, Unavailable
-from quorate.core.fence import unfenced
+from quorate.core.system.fence import unfenced
 
 OWNER_WAIT_S: Final = 0.5
 OWNER_WAIT_RATIO: Final = 0.25

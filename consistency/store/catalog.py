@@ -17,14 +17,14 @@ from typing import Any, cast
 
 from quorate.consistency.replica.conflict_feed import fingerprint
 from quorate.consistency.replica.definitions import RESOLVERS, STORE_NAME_BYTES_MAX, StoreDef
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.coordination.kv import KV, record_of
+from quorate.core.coordination.txn import Get, Then
 from quorate.core.errors import ConfigError, NotFound, Refused, StorageFull
 from quorate.core.group.group import Group
-from quorate.core.group.kv import KV, record_of
 from quorate.core.group.submitter import Applied
-from quorate.core.group.txn import Get, Then
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import is_failed
-from quorate.core.retry import OutcomeTracker
 
 NAMESPACE = "quorate"
 KEY_PREFIX = "store/"

@@ -11,8 +11,8 @@ from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.waits import NEVER
-from quorate.core import codec
 from quorate.core.errors import Stopped
+from quorate.core.values import codec
 
 PAGE_CONFLICTS = 100
 

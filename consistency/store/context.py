@@ -28,7 +28,8 @@ from quorate.consistency.store.shadowed_values import ShadowedValues
 from quorate.consistency.store.strong_changes import StrongChanges
 from quorate.consistency.store.waits import DurableQueue, MakeFuture, Notifier, ReplicationWaitQueue
 from quorate.consistency.strong_plane import StrongPlane
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
+from quorate.core.coordination.kv import KV, record_of
 from quorate.core.errors import (
     InvariantBroken,
     QuorateError,
@@ -39,11 +40,10 @@ from quorate.core.errors import (
 )
 from quorate.core.group.failure_rules import Failure, ending_error
 from quorate.core.group.group import Group
-from quorate.core.group.kv import KV, record_of
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.core.prefix_index import PrefixIndex
-from quorate.core.tasks import cancel_and_wait
-from quorate.core.timeouts import time_limit
+from quorate.core.structures.prefix_index import PrefixIndex
+from quorate.core.system.tasks import cancel_and_wait
+from quorate.core.system.timeouts import time_limit
 
 VOLATILE_TURN_UPDATES = 64
 

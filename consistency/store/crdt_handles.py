@@ -13,9 +13,9 @@ from quorate.consistency.crdt.values import EXACT, FIELD, alike, as_stored
 from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.options import ReadOptions, UpdateOptions
 from quorate.consistency.store.receipts import Receipt
+from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import UsageError
-from quorate.core.public_api import PublicApi
-from quorate.core.typed import V
+from quorate.core.values.typed import V
 
 
 class CrdtStore(Protocol):

@@ -10,8 +10,8 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from quorate.consistency.store.catalog import NAMESPACE
+from quorate.core.coordination.kv import record_of
 from quorate.core.group.group import Group
-from quorate.core.group.kv import record_of
 
 KEY = "former_owners"
 

@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 
 from quorate.consistency.store.tokens import KEY_BYTES, Past, TokenSigner, key_of_secret
+from quorate.core.coordination.kv import KV
 from quorate.core.errors import Refused, Unavailable
-from quorate.core.group.kv import KV
 
 KEY_NAME = "session-key"
 

@@ -18,6 +18,7 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View, view_of
 from quorate.consistency.strong_plane import StrongRecord
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
     NoQuorum,
     NotCommitted,
@@ -26,7 +27,6 @@ from quorate.core.errors import (
     StaleReplica,
     WrongType,
 )
-from quorate.core.retry import Retry
 
 EVERYTHING_SEEN = Past({})
 

@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, cast
 
 from quorate.consistency.store.context import StoreContext
-from quorate.core import codec
 from quorate.core.errors import NotCommitted, UsageError
+from quorate.core.values import codec
 
 REST: Final = "store.rest"
 LONG_BYTES: Final = 8 << 20

@@ -14,8 +14,8 @@ from quorate.consistency.store.adoption import is_weak, wait_for_owners
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.rpc import KEYS, StoreRpc
 from quorate.consistency.store.tokens import Past
+from quorate.core.calls.pagination import ALL_ROWS, check_limit
 from quorate.core.errors import Unavailable
-from quorate.core.pagination import ALL_ROWS, check_limit
 
 KEYS_LIMIT_MAX_KEYS = 10_000
 PAGE_KEYS = 512

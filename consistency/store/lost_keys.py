@@ -13,8 +13,8 @@ from typing import NamedTuple
 from quorate.consistency.replica.merge import MS_SHIFT
 from quorate.consistency.store.catalog import NAMESPACE
 from quorate.consistency.store.tokens import Past
+from quorate.core.coordination.kv import KV, record_of
 from quorate.core.group.group import Group
-from quorate.core.group.kv import KV, record_of
 
 KEY = "lost"
 SAME_LOSS_MS = 60_000

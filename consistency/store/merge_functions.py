@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Any, Final, cast
 
-from quorate.core import codec
 from quorate.core.errors import QuorateError, UsageError
+from quorate.core.values import codec
 
 MergeFunction = Callable[[list[Any]], Any]
 

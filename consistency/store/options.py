@@ -14,9 +14,9 @@ from quorate.consistency.store import levels
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
 from quorate.consistency.store.levels import Bounded, OnPartition, ReadLevel, UpdateLevel
 from quorate.consistency.store.session import Session
+from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import NotCommitted, UsageError
 from quorate.core.group.idempotency import check_request_id
-from quorate.core.retry import Retry, retry_of
 
 
 class UpdateOptions(TypedDict, total=False):

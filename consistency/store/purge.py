@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 
 from quorate.consistency.store.context import StoreContext
+from quorate.core.coordination.kv import KV
 from quorate.core.group.group import Group
-from quorate.core.group.kv import KV
 from quorate.core.machine import commands, results
 from quorate.core.machine.limits import TOMBSTONES_MAX
 from quorate.core.machine.write_batch import STORE_PREFIX

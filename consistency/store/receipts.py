@@ -11,8 +11,8 @@ from typing import Generic, NamedTuple, Protocol
 from quorate.consistency.store.levels import UpdateLevel
 from quorate.consistency.store.tokens import Past
 from quorate.core.errors import Unavailable
-from quorate.core.tuples import maker
-from quorate.core.typed import V
+from quorate.core.structures.tuples import maker
+from quorate.core.values.typed import V
 
 
 class Version(NamedTuple):

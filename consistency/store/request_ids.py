@@ -25,10 +25,10 @@ from quorate.consistency.store.receipts import Receipt, Version
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import thing_of
-from quorate.core import codec
 from quorate.core.errors import NotCommitted, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.group.idempotency import key_of
 from quorate.core.machine.limits import REQUESTS_CROWDED_RATIO, REQUESTS_SHARE_RATIO
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 STORE: Final = TOGETHER + "requests."

@@ -29,8 +29,8 @@ from quorate.consistency.store.receipts import NothingDeleted, Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.consistency.store.waits import NEVER
-from quorate.core import codec, errors
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core import errors
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
@@ -48,7 +48,8 @@ from quorate.core.group.rpc import STORE_WRITE, Reply
 from quorate.core.group.rpc import answer as answer_request
 from quorate.core.group.space_quota import RETRY_AFTER_S
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.core.value_checks import VALUE_DEPTH_MAX, fits
+from quorate.core.values import codec
+from quorate.core.values.value_checks import VALUE_DEPTH_MAX, fits
 
 READ, WRITE, FETCH, KEYS = "store.read", STORE_WRITE, "store.fetch", "store.keys"
 VERSION = "store.version"

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Self
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
-from quorate.core.context_manager_errors import needs_async_with
+from quorate.core.calls.context_manager_errors import needs_async_with
+from quorate.core.calls.public_api import PublicApi
+from quorate.core.coordination.cancel_scope import CancelScope
 from quorate.core.errors import UsageError
-from quorate.core.group.cancel_scope import CancelScope
-from quorate.core.public_api import PublicApi
 
 if TYPE_CHECKING:
     from quorate.consistency.store.keyring import Keyring

@@ -43,17 +43,17 @@ from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.visible_state import REGISTER, siblings_error
 from quorate.consistency.store.writes import CUT_OFF, OPTION_NAMES, DirectWrites, Writes
 from quorate.consistency.strong_plane import thing_of
-from quorate.core import codec, typed
-from quorate.core.acting_instance import acting_instance, refuse_if_replaced
-from quorate.core.background_calls import call_context, resend, resends_refusals
+from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
+from quorate.core.calls.background_calls import call_context, resend, resends_refusals
+from quorate.core.calls.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
+from quorate.core.calls.public_api import PublicApi
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import NoQuorum, NotFound, UsageError, WrongType
-from quorate.core.fence import fenced_by, write_in_flight
 from quorate.core.group.fingerprints import current_attempt, read_listing
-from quorate.core.pagination import ALL_ROWS, Page, Pages, cut, following, too_long
-from quorate.core.public_api import PublicApi
-from quorate.core.retry import Retry
-from quorate.core.typed import D, TypeForm, V, W
-from quorate.core.value_checks import check_text
+from quorate.core.system.fence import fenced_by, write_in_flight
+from quorate.core.values import codec, typed
+from quorate.core.values.typed import D, TypeForm, V, W
+from quorate.core.values.value_checks import check_text
 
 log = logging.getLogger("quorate.stores")
 

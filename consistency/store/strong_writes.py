@@ -20,14 +20,14 @@ from quorate.consistency.strong_plane import (
     thing_of,
     write_of,
 )
-from quorate.core import codec
+from quorate.core.coordination.read_modify_write import Modify, UpdateTarget, WriteExtender
+from quorate.core.coordination.shared_updates import write_in_turn
 from quorate.core.errors import NotCommitted, Refused, Siblings, StorageFull, WrongType
-from quorate.core.group.read_modify_write import Modify, UpdateTarget, WriteExtender
-from quorate.core.group.shared_updates import write_in_turn
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.ops import NO_VALUE, REPORT_VALUE
 from quorate.core.machine.write_batch import STORE_PREFIX
+from quorate.core.values import codec
 
 
 class StrongWrites:

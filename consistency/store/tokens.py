@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core import codec
 from quorate.core.errors import ForgedToken, LimitExceeded
+from quorate.core.values import codec
 
 VERSION: Final = 1
 TAG_BYTES: Final = 8

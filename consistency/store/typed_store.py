@@ -10,9 +10,9 @@ from typing import Any
 
 from quorate.consistency.store.receipts import Entry, Receipt
 from quorate.consistency.store.store import Store
-from quorate.core import typed
-from quorate.core.group.read_modify_write import applied, updated
-from quorate.core.typed.defaults import own_copy
+from quorate.core.coordination.read_modify_write import applied, updated
+from quorate.core.values import typed
+from quorate.core.values.typed.defaults import own_copy
 
 
 class TypedStore(Store[Any]):

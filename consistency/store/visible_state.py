@@ -23,8 +23,8 @@ from quorate.consistency.replica.states import (
 from quorate.consistency.store.merge_functions import MergeFailed
 from quorate.consistency.store.receipts import Version
 from quorate.consistency.strong_plane import ABSENT, StrongRecord
-from quorate.core import codec
 from quorate.core.errors import Siblings, TooManySiblings
+from quorate.core.values import codec
 
 REGISTER = "register"
 Merge = Callable[[list[bytes]], bytes]

@@ -11,10 +11,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from quorate.core.clock import Clock
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.tasks import resolve
+from quorate.core.system.clock import Clock
+from quorate.core.system.tasks import resolve
 
 MakeFuture = Callable[[], "asyncio.Future[Any]"]
 NEVER = float("inf")

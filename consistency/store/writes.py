@@ -34,7 +34,7 @@ from quorate.consistency.store.rpc import StoreRpc, unpacked
 from quorate.consistency.store.strong_writes import StrongWrites
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.strong_plane import StrongWrite, raise_refusal, thing_of
-from quorate.core import codec
+from quorate.core.coordination.read_modify_write import modified
 from quorate.core.errors import (
     NoLeader,
     NoQuorum,
@@ -48,11 +48,11 @@ from quorate.core.errors import (
 from quorate.core.group.fenced_commands import refuse_weak_write
 from quorate.core.group.fingerprints import reuse_error
 from quorate.core.group.loop_guard import fail_soon
-from quorate.core.group.read_modify_write import modified
 from quorate.core.group.submitter import Applied
 from quorate.core.machine.request_ids import is_repeat
 from quorate.core.machine.results import FAILED
 from quorate.core.overload_errors import OverloadTimeout
+from quorate.core.values import codec
 
 # --------------------------------------------------------------------------------------------------
 # Delays the first updates after a restart briefly, so that the host can keep its actor.

@@ -16,7 +16,7 @@ from bisect import bisect_left
 from itertools import pairwise
 from typing import Any, Final, cast
 
-from quorate.core.codec import Malformed
+from quorate.core.values.codec import Malformed
 
 GREATEST_SEQ: Final = (1 << 63) - 1
 GREATEST_ACTOR: Final = 1 << 53

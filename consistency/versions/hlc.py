@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.core.clock import Clock
 from quorate.core.errors import Unavailable
+from quorate.core.system.clock import Clock
 
 COUNTER_BITS: Final = 16
 CHECK_INTERVAL_S: Final = 1.0

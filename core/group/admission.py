@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Hashable
 from typing import Any, Final
 
-from quorate.core.admission import Admission, LineStatistics, Ticket
+from quorate.core.calls.admission import Admission, LineStatistics, Ticket
 from quorate.core.group.pending import Pending
 from quorate.core.machine import ops
 from quorate.core.machine.request_ids import scope_of

@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from quorate.core import codec
 from quorate.core.errors import AgentNotFound, Fenced, OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.group.group import Group
 from quorate.core.group.submitter import Applied
@@ -21,6 +20,7 @@ from quorate.core.machine.agents import agent_commands as commands
 from quorate.core.machine.agents.agent_commands import Mark, Mode, Write
 from quorate.core.machine.commands import Policy, with_uploads
 from quorate.core.machine.records import AgentRecord
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 _WHY_FENCED: Final = {

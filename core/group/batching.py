@@ -11,9 +11,9 @@ from copy import copy
 from typing import Generic, NamedTuple, TypeVar
 
 from quorate.core.errors import QuorateError
-from quorate.core.fence import Fence, batch_key, current_fence, write_in_flight
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.task_set import TaskSet
+from quorate.core.system.fence import Fence, batch_key, current_fence, write_in_flight
 
 K = TypeVar("K")
 T = TypeVar("T")

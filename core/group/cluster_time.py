@@ -11,8 +11,8 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Final
 
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.machine.timekeeping import TimeRecord
+from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 
 # --------------------------------------------------------------------------------------------------
 # Cluster time as one host sees it: `group.time`.

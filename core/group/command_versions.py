@@ -16,15 +16,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
-from quorate.core import codec
-from quorate.core.clock import Clock
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
-from quorate.core.timeouts import time_limit
+from quorate.core.system.clock import Clock
+from quorate.core.system.timeouts import time_limit
+from quorate.core.values import codec
 from quorate.core.version import (
     COMMAND_VERSION,
     COMMAND_VERSION_MIN,

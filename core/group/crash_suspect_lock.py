@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
 
 APART_FIRST_S: Final = 10.0
 APART_GROWTH_RATIO: Final = 6

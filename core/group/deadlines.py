@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
+from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 
 GRANULARITY_S = 0.02
 

@@ -12,11 +12,11 @@ from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from typing import Any
 
-from quorate.core.clock import Clock
 from quorate.core.errors import Overloaded, QuorateError, Unavailable, UsageError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.rpc import PeerRpc, Reply
 from quorate.core.machine.commands import decode_batch
+from quorate.core.system.clock import Clock
 
 APPLY = "apply"
 APPLY_TIMEOUT_S = 5.0

@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Literal
 
-from quorate.core.clock import NO_TIMER
 from quorate.core.errors import InvariantBroken
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import Send
 from quorate.core.machine.digest import DIGEST_BYTES
+from quorate.core.system.clock import NO_TIMER
 
 # --------------------------------------------------------------------------------------------------
 # Detects whether this host's state has diverged, by comparing rolling digests at equal indexes.

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from quorate.core.fence import GroupIdentity, current_fence, refuse_if_lost
 from quorate.core.group.namespaces import CALLER_MAINTAINED, INTERNAL_STORE, is_reserved
 from quorate.core.machine import ops
 from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
+from quorate.core.system.fence import GroupIdentity, current_fence, refuse_if_lost
 
 KEY_WRITES: Final = frozenset((*ops.KEY_WRITES, ops.PUT_STAMPED))
 JOB_WRITES: Final = (ops.JOBS_PUT, ops.JOB_RETRY, ops.JOB_CANCEL, ops.JOBS_PURGE, ops.JOB_FINISH)

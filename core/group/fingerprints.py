@@ -16,11 +16,11 @@ from hashlib import blake2b
 from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
-from quorate.core import codec
-from quorate.core.clock import fresh_random
 from quorate.core.errors import UsageError
 from quorate.core.machine import ops
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
+from quorate.core.system.clock import fresh_random
+from quorate.core.values import codec
 
 R = TypeVar("R")
 FINGERPRINT: Final = "r"

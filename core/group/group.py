@@ -16,9 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar, TypeVarTuple, cast
 
-from quorate.core.background_calls import call_context, resend
-from quorate.core.clock import Clock, Scheduler
-from quorate.core.error_logging import FailureLog, PersistentErrors
+from quorate.core.calls.background_calls import call_context, resend
 from quorate.core.errors import (
     InvariantBroken,
     NotCommitted,
@@ -28,7 +26,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.fence import current_fence
 from quorate.core.group import wait_queue
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
@@ -54,6 +51,9 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
+from quorate.core.system.clock import Clock, Scheduler
+from quorate.core.system.fence import current_fence
+from quorate.core.telemetry.error_logging import FailureLog, PersistentErrors
 from quorate.core.version import COMMAND_VERSION_MIN, SAFE_DEFAULTS_VERSION
 
 UPKEEP_TIMEOUT_S = 5.0

@@ -13,9 +13,8 @@ from operator import methodcaller
 from random import Random
 from typing import Any, Final, Protocol, TypedDict, TypeVar, cast
 
-from quorate.core import codec
-from quorate.core.background_calls import call_context, resend
-from quorate.core.clock import Clock, Scheduler
+from quorate.core.calls.background_calls import call_context, resend
+from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import (
     OutcomeUnknown,
     SessionExpired,
@@ -28,8 +27,9 @@ from quorate.core.machine import commands, ops, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import REQUEST_KEY_BYTES
 from quorate.core.machine.machine import Machine
-from quorate.core.retry import Retry, retry_of
-from quorate.core.value_checks import check_text
+from quorate.core.system.clock import Clock, Scheduler
+from quorate.core.values import codec
+from quorate.core.values.value_checks import check_text
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 REQUEST_ID_CHARS_MAX: Final = 256

@@ -13,9 +13,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
 
-from quorate.core import codec
-from quorate.core.clock import Clock
-from quorate.core.error_logging import PersistentErrors
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
@@ -33,8 +31,10 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.large_values import chunk_keys, is_reference, reference_to, size_of
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
-from quorate.core.retry import Retry
-from quorate.core.timeouts import time_limit
+from quorate.core.system.clock import Clock
+from quorate.core.system.timeouts import time_limit
+from quorate.core.telemetry.error_logging import PersistentErrors
+from quorate.core.values import codec
 
 INLINE_BYTES_MAX = limits.VALUE_BYTES_MAX
 """A larger value is stored in chunks."""

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from typing import Any, Final, TypeVar
 
 from quorate.core.errors import Timeout, UsageError
-from quorate.core.tasks import start_task
+from quorate.core.system.tasks import start_task
 
 T = TypeVar("T")
 TAKEN_WITHIN_S: Final = 5.0

@@ -10,7 +10,7 @@ from quorate.core.errors import UsageError
 RESERVED_PREFIXES: Final = ("quorate.", "s:", "e:", "c:")
 """Cluster records, and the strong records of stores, event logs and caches."""
 RECEIPTS: Final = "quorate.receipts"
-"""The calls that handlers and runs have made: see `hosts/model/repeated_attempts.py`."""
+"""The calls that handlers and runs have made: see `hosts/agents/model/repeated_attempts.py`."""
 CALLER_MAINTAINED: Final = ("quorate.limits", "quorate.breakers", "quorate.barriers", RECEIPTS)
 """Clients write these through the key-value calls, and no host depends on them."""
 INTERNAL_STORE: Final = re.compile(r"quorate\.(agents|topics|requests\.\d+)")

@@ -13,7 +13,7 @@ Invariants:
   results below it and never applies a command below it, so a cancelled or timed-out call leaks
   nothing on either side.
 - At most a window is in flight (`send_window.py`). Further commands wait here, each flow in order,
-  until the admission rule refuses them (`core/admission.py`).
+  until the admission rule refuses them (`core/calls/admission.py`).
 - Nothing is sent while no leader is known, so those calls keep a definite outcome.
 - While `is_held`, only ticks are sent, because a tick raises the group's command version.
 """
@@ -25,7 +25,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group.admission import WriteBacklog, flow_of, ticket_of
 from quorate.core.group.failure_rules import Failure, ending_error, refusal_error, row_of
@@ -43,7 +44,6 @@ from quorate.core.group.send_window import SendWindow
 from quorate.core.group.space_quota import SpaceQuota
 from quorate.core.machine.ops import TICK
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.core.retry import backoff_s
 
 BACKOFF_FIRST_S = 0.005
 BACKOFF_MAX_S = 0.1

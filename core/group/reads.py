@@ -13,11 +13,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Failure, ending_error, refusal_error, row_of
-from quorate.core.histogram import Histogram
+from quorate.core.structures.histogram import Histogram
+from quorate.core.system.clock import Clock, Scheduler
 
 ROUNDS_MAX = 4
 ROUND_SILENCE_S = 0.5

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.core.clock import NO_TIMER
 from quorate.core.group.group import Group
 from quorate.core.machine.commands import turn_requests
+from quorate.core.system.clock import NO_TIMER
 
 KEPT_S: Final = 3600.0
 CHECK_S: Final = 60.0

@@ -14,9 +14,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from quorate.core.clock import Scheduler
 from quorate.core.errors import QuorateError
 from quorate.core.machine.limits import REQUESTS_SWEPT_ROWS
+from quorate.core.system.clock import Scheduler
 
 TRACKED_IDS_MAX: Final = 32_768
 """Beyond this, the oldest ID is no longer tracked, and so keeps its full lifetime."""

@@ -17,8 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Protocol, cast
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.clock import Clock
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
@@ -39,6 +38,7 @@ from quorate.core.overload_errors import (
     BreakerTimeout,
     OverloadTimeout,
 )
+from quorate.core.system.clock import Clock
 from quorate.core.wire.limits import Lane
 
 URGENT = "urgent"

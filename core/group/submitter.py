@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
-from quorate.core.clock import Clock, Scheduler
 from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Failure
@@ -25,7 +24,8 @@ from quorate.core.group.pending import (
     ProposerLimits,
 )
 from quorate.core.group.proposer import Proposer
-from quorate.core.histogram import Histogram
+from quorate.core.structures.histogram import Histogram
+from quorate.core.system.clock import Clock, Scheduler
 
 Applied = tuple[int, int, Any]
 """(index, term, result): a command's log position and the state machine's result."""

@@ -17,7 +17,7 @@ from typing import Any, Final
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
 from quorate.core.machine.write_batch import EVENT_FIELDS
-from quorate.core.prefix_index import PrefixIndex
+from quorate.core.structures.prefix_index import PrefixIndex
 
 Owner = bytes
 """The owner of a claim on a lock or an election. See `Claimant`."""

@@ -17,13 +17,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core.clock import NO_TIMER
 from quorate.core.errors import NotLeader, QuorateError
 from quorate.core.group.cluster_time import ASK_TIME
 from quorate.core.group.group import Group
 from quorate.core.group.rpc import Reply
 from quorate.core.machine import commands, results
 from quorate.core.machine.timekeeping import TimeRecord
+from quorate.core.system.clock import NO_TIMER
 from quorate.core.version import COMMAND_VERSION_MIN
 
 # --------------------------------------------------------------------------------------------------

@@ -10,8 +10,6 @@ import random
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
-from quorate.core.clock import Clock, Scheduler
-from quorate.core.error_logging import FailureLog, PersistentErrors
 from quorate.core.errors import UsageError
 from quorate.core.group.idempotency import IdempotentProposer
 from quorate.core.group.large_values import LargeValueTransfer
@@ -23,6 +21,8 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
+from quorate.core.system.clock import Clock, Scheduler
+from quorate.core.telemetry.error_logging import FailureLog, PersistentErrors
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Final, Generic, Literal, NamedTuple, Protocol, Self, cast
 
-from quorate.core import codec, typed
+from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import QuorateError, Unreadable, UsageError
 from quorate.core.group.history_reader import SharedHistory, cost_of
 from quorate.core.group.large_values import LargeValueTransfer
@@ -18,9 +18,9 @@ from quorate.core.machine import records
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.watches import Space
-from quorate.core.public_api import PublicApi
-from quorate.core.typed import TypeForm, V
-from quorate.core.value_checks import check_text
+from quorate.core.values import codec, typed
+from quorate.core.values.typed import TypeForm, V
+from quorate.core.values.value_checks import check_text
 
 KeyEventKind = Literal["put", "delete"]
 NameEventKind = Literal["registered", "updated", "removed"]

@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, Literal
 
-from quorate.core import codec
 from quorate.core.errors import InvariantBroken, LimitExceeded, Unsupported, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.checks import CHECKS
+from quorate.core.values import codec
 from quorate.core.version import COMMAND_VERSION as COMMAND_VERSION
 
 # `COMMAND_VERSION` grows with every new operation, argument, limit or meaning. These are the

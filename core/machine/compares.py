@@ -10,7 +10,6 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.machine.commands import (
     DICT_ORDER_VERSION,
     HASH_COMPARE_VERSION,
@@ -18,6 +17,7 @@ from quorate.core.machine.commands import (
 )
 from quorate.core.machine.large_values import content_of, hash_reference, is_reference
 from quorate.core.machine.records import KvRecord
+from quorate.core.values import codec
 
 _ABSENT = KvRecord("", b"", 0, 0, 0, 0)
 _NUMBERS = (int, float, Decimal)

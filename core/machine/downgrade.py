@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from quorate.core.codec import with_fixed_offsets
-from quorate.core.fence import LOST
 from quorate.core.machine import ops
 from quorate.core.machine.limits import IDS_MAX, TXN_RANGE_KEYS_MAX
 from quorate.core.machine.request_ids import split_shape
+from quorate.core.system.fence import LOST
+from quorate.core.values.codec import with_fixed_offsets
 
 
 def downgrade(command: Sequence[Any]) -> Sequence[Any]:

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine import lease_attachments
 from quorate.core.machine.commands import Ttl
 from quorate.core.machine.compares import NotOrdered, holds
@@ -30,6 +29,7 @@ from quorate.core.machine.results import (
 )
 from quorate.core.machine.store import KV, TOMBSTONES, prefix_stop
 from quorate.core.machine.write_batch import STORE_PREFIX, WriteBatch
+from quorate.core.values import codec
 
 HEADER: Final = Struct(">QQQQ")
 HEADER_BYTES: Final = HEADER.size

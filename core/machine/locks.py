@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine.lease_attachments import REVOKED, Attachments
 from quorate.core.machine.limits import (
     KEY_BYTES_MAX,
@@ -24,6 +23,7 @@ from quorate.core.machine.limits import (
 from quorate.core.machine.records import Claimant
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_HOLDER, QUEUE_FULL, Result
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 # --------------------------------------------------------------------------------------------------
 # One lock or election: its holder and its queue of waiters.

@@ -17,7 +17,6 @@ from itertools import chain, cycle, groupby, repeat
 from operator import itemgetter
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.machine import lease_attachments, ops
 from quorate.core.machine.agents.agent_rows import AgentRows
@@ -55,6 +54,7 @@ from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.txn import Transactions
 from quorate.core.machine.watch_history import EventLog
 from quorate.core.machine.write_batch import CLOSED, LeaseChange, WriteBatch
+from quorate.core.values import codec
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION, VERSION
 
 META_KEY: Final = b"machine"

@@ -12,7 +12,7 @@ from quorate.core.machine.limits import NAMES_PAGE_RECORDS
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.store import prefix_stop
 from quorate.core.machine.write_batch import WriteBatch
-from quorate.core.sorted_names import SortedNames
+from quorate.core.structures.sorted_names import SortedNames
 
 
 class NameIndex:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.machine import lease_attachments
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.name_index import NameIndex
@@ -17,6 +16,7 @@ from quorate.core.machine.records import Registration
 from quorate.core.machine.results import LEASE_EXPIRED, LEASE_FULL, NOT_FOUND, Result, failed
 from quorate.core.machine.store import NAMES
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 
 class Names:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Literal
 
-from quorate.core import codec
+from quorate.core.calls.pagination import PAGE_BYTES_MAX, cut
 from quorate.core.errors import LimitExceeded
 from quorate.core.machine.agents.agent_reads import AgentReads
 from quorate.core.machine.commands import (
@@ -41,7 +41,7 @@ from quorate.core.machine.timekeeping import Timekeeping, TimeRecord
 from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.watch_history import EventLog
 from quorate.core.machine.write_batch import WriteBatch
-from quorate.core.pagination import PAGE_BYTES_MAX, cut
+from quorate.core.values import codec
 
 PAGE_STEP_RECORDS = 32
 """The number of records read at a time for a page. Each can be a megabyte."""

@@ -16,7 +16,6 @@ from hashlib import blake2b
 from itertools import product
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine import ops
 from quorate.core.machine.commands import FORGET_VERSION
 from quorate.core.machine.limits import (
@@ -29,6 +28,7 @@ from quorate.core.machine.limits import (
 from quorate.core.machine.results import FAILED, REQUEST_REUSED, REQUESTS_FULL, Result
 from quorate.core.machine.store import REQUESTS
 from quorate.core.machine.write_batch import TOPICS, WriteBatch
+from quorate.core.values import codec
 
 NOT_NOW: Final = frozenset(("queue_full", "jobs_moved", "upload_gone"))
 """Transient failures, which map to `Unavailable` and are not stored."""

@@ -23,7 +23,6 @@ from dataclasses import dataclass, field
 from struct import Struct
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine.limits import (
     SESSION_CARRIED_BYTES_MAX,
     SESSION_RESULTS_MAX,
@@ -31,6 +30,7 @@ from quorate.core.machine.limits import (
 )
 from quorate.core.machine.results import SESSION_EXPIRED, Result
 from quorate.core.machine.store import SESSIONS, Store
+from quorate.core.values import codec
 
 _HEADER: Final = Struct(">QQQ")
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from struct import Struct
 from typing import Any, Final, cast
 
-from quorate.core import codec
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace
 from quorate.core.machine.large_values import has_references
 from quorate.core.machine.ops import NO_VALUE, REPORT_VALUE
@@ -19,6 +18,7 @@ from quorate.core.machine.results import MALFORMED, Result, failed
 from quorate.core.machine.store import KV, TOMBSTONES
 from quorate.core.machine.tombstones import Tombstones
 from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS, STOPPED_AGENTS, WriteBatch
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 _WIDE: Final = b"\x82\x1b"

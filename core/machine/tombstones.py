@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.machine.commands import TOMBSTONES_VERSION
 from quorate.core.machine.kv import HEADER, HEADER_BYTES, KvSpace, record_of, stored_key
 from quorate.core.machine.limits import SCAN_PAGE_RECORDS, TOMBSTONES_MAX, TOMBSTONES_SCAN_BYTES_MAX
@@ -21,6 +20,7 @@ from quorate.core.machine.records import KvRecord
 from quorate.core.machine.results import MALFORMED, Result
 from quorate.core.machine.store import KV, TOMBSTONES
 from quorate.core.machine.write_batch import STORE_PREFIX, WriteBatch
+from quorate.core.values import codec
 
 
 def _is_tombstone(row: bytes) -> bool:

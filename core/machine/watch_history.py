@@ -18,7 +18,6 @@ from contextlib import suppress
 from itertools import chain, pairwise
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.errors import Compacted, CorruptStorage
 from quorate.core.machine.kv import HEADER_BYTES, stored_key
 from quorate.core.machine.limits import (
@@ -33,6 +32,7 @@ from quorate.core.machine.limits import (
 from quorate.core.machine.records import Event
 from quorate.core.machine.store import EVENTS, KV, META, Store
 from quorate.core.machine.write_batch import EVENT_FIELDS, STEPS, TOPICS
+from quorate.core.values import codec
 
 GAPS_KEY: Final = b"gaps"
 LIMIT_NAMESPACE: Final = "quorate.history"

@@ -11,11 +11,11 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from quorate.core.clock import Clock
 from quorate.core.errors import CorruptStorage
 from quorate.core.raft.journal_records import BASE_INDEX, REPLACE
 from quorate.core.raft.node import RaftNode
 from quorate.core.raft.state_adapter import StateAdapter
+from quorate.core.system.clock import Clock
 
 FLUSH_INTERVAL_S = 1.0
 COMPACT_SLICE_ENTRIES = 5_000

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.errors import InvariantBroken
 from quorate.core.raft.members import Configuration
+from quorate.core.values import codec
 
 WireEntry = tuple[int, int, bytes]
 """(index, term, command), as in an append message."""

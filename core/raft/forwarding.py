@@ -17,10 +17,10 @@ from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from quorate.core.clock import Clock
 from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.node import RaftNode
 from quorate.core.raft.reject_reasons import Refusal
+from quorate.core.system.clock import Clock
 
 FORWARDED = frozenset({"submit", "submit_refused", "read_index", "read_point"})
 PENDING_REQUESTS_MAX = 16_384

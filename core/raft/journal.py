@@ -27,7 +27,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage, InvariantBroken
 from quorate.core.raft.entries import NO_OP_COMMAND, REGULAR, configuration_of
 from quorate.core.raft.entry_cache import Entry, EntryCache
@@ -37,6 +36,7 @@ from quorate.core.raft.journal_records import TABLES as TABLES
 from quorate.core.raft.members import Configuration
 from quorate.core.raft.pysyncobj_pin import Journal as PySyncObjJournal
 from quorate.core.storage.engine import LogEngine
+from quorate.core.values import codec
 
 _FIRST_ROWS, _ROWS_MAX = 4, 64
 

@@ -11,11 +11,11 @@ import struct
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage
 from quorate.core.raft.members import Configuration
 from quorate.core.storage.engine import LogEngine
 from quorate.core.storage.file_errors import KEEP_FOLDER
+from quorate.core.values import codec
 
 TABLES = ("log", "meta", "terms", "config")
 BASE_INDEX = 1

@@ -15,7 +15,6 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any
 
-from quorate.core.clock import Clock
 from quorate.core.errors import InvariantBroken
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.journal import Journal
@@ -23,6 +22,7 @@ from quorate.core.raft.members import Configuration
 from quorate.core.raft.outbox import Outbox
 from quorate.core.raft.pysyncobj_pin import FAIL_REASON, Node, SyncObj, SyncObjConf
 from quorate.core.raft.reject_reasons import FROM_FAIL_REASON, Refusal
+from quorate.core.system.clock import Clock
 
 FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
 ROLE_NAMES = {FOLLOWER: "follower", CANDIDATE: "candidate", LEADER: "leader"}

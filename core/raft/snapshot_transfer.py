@@ -12,13 +12,13 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from quorate.core import codec
 from quorate.core.errors import Overloaded, Stopped, StorageFull, UsageError
 from quorate.core.raft.messages import MalformedMessage, Message
 from quorate.core.raft.node import RaftNode
 from quorate.core.raft.progress import Mode, Progress, Transfer
 from quorate.core.raft.state import Snapshot
 from quorate.core.raft.state_adapter import StateAdapter
+from quorate.core.values import codec
 
 FAILED_TRANSFER_PAUSE_S = 2.0
 """A follower that could not use a snapshot is offered one again after this long."""

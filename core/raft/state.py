@@ -9,8 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.raft.members import Configuration
+from quorate.core.values import codec
 
 Results = list[tuple[int, int, Any]]
 """(session, sequence, result) for each command of an entry."""

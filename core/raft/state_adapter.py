@@ -17,7 +17,6 @@ from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
-from quorate.core.clock import Scheduler
 from quorate.core.errors import Stopped
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.store import TABLES
@@ -30,6 +29,7 @@ from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.snapshot_files import SnapshotStore
 from quorate.core.storage.snapshots import Manifest, Snapshots
 from quorate.core.storage.state_store import StateStore
+from quorate.core.system.clock import Scheduler
 
 STATE_FORMAT = 1
 

@@ -15,10 +15,10 @@ from typing import TypeAlias
 
 import lmdb
 
-from quorate.core import platform
 from quorate.core.storage.faults import StorageFaults
 from quorate.core.storage.io_thread import IoThread
 from quorate.core.storage.lmdb_errors import reason_of
+from quorate.core.system import platform
 
 Transaction: TypeAlias = "lmdb.Transaction[bytes]"
 Reply: TypeAlias = "Callable[[BaseException | None, Transaction | None], object]"

@@ -15,13 +15,13 @@ from threading import Event, Thread
 
 import lmdb
 
-from quorate.core import platform
 from quorate.core.storage.committer import Transaction
 from quorate.core.storage.folder import sync_folder
 from quorate.core.storage.lmdb_open import OpenStore
 from quorate.core.storage.pages import Verdict
 from quorate.core.storage.permissions import new_file
 from quorate.core.storage.verification import find_damage
+from quorate.core.system import platform
 
 CopyReply = Callable[[BaseException | None, Verdict], object]
 """Called with the error or None, and with the damage that prevented the copy."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorate.core import platform
+from quorate.core.system import platform
 
 
 def file_mark(path: Path) -> str:

@@ -18,12 +18,12 @@ from typing import cast
 
 from lmdb import verify
 
-from quorate.core import platform
 from quorate.core.errors import CorruptStorage, WrongDataFolder
-from quorate.core.forks import keep_from_children
 from quorate.core.storage import lock_holder
 from quorate.core.storage.file_errors import damaged, file_error
 from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
+from quorate.core.system import platform
+from quorate.core.system.forks import keep_from_children
 
 DATA_FILE = "data.mdb"
 LOCK_FILE = "LOCK"

@@ -13,7 +13,6 @@ import re
 import shutil
 from pathlib import Path
 
-from quorate.core import platform
 from quorate.core.errors import UsageError
 from quorate.core.storage.file_errors import file_error
 from quorate.core.storage.folder import (
@@ -25,6 +24,7 @@ from quorate.core.storage.folder import (
     sync_folder,
 )
 from quorate.core.storage.permissions import FOLDER_MODE, new_file
+from quorate.core.system import platform
 
 FIRST_GENERATION = "state-000001"
 

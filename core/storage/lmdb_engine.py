@@ -26,7 +26,6 @@ from quorate.core.errors import (
     StorageFailed,
     StorageFull,
 )
-from quorate.core.forks import tell_children
 from quorate.core.storage.committer import Committer, Reply, Transaction
 from quorate.core.storage.completions import Completions, Post
 from quorate.core.storage.copier import Copier
@@ -41,6 +40,7 @@ from quorate.core.storage.lmdb_reader import LmdbReader
 from quorate.core.storage.lmdb_writer import LmdbWriter, Op
 from quorate.core.storage.pages import Verdict
 from quorate.core.storage.rewrite import OpenFile, Rewrite
+from quorate.core.system.forks import tell_children
 
 CallLater = Callable[[float, Callable[[], object]], object]
 """Runs a callback on the owning thread after some seconds (`loop.call_later`)."""

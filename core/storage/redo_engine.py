@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.core.errors import InvariantBroken, LimitExceeded, Stopped, StorageFailed, StorageFull
-from quorate.core.forks import tell_children
 from quorate.core.storage.completions import Completions, Post
 from quorate.core.storage.engine import (
     KEY_BYTES_MAX,
@@ -42,6 +41,7 @@ from quorate.core.storage.overlay import Layer, scan_layers
 from quorate.core.storage.redo_files import RedoFiles, read_both
 from quorate.core.storage.redo_records import SALT_BYTES, RedoCheckpoint, record_of, writes_behind
 from quorate.core.storage.state_store import need, put_all
+from quorate.core.system.forks import tell_children
 
 FOLLOW_S: Final = 0.25
 FILE_BYTES_MAX: Final = 4 << 20

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from quorate.core import platform
 from quorate.core.storage.faults import StorageFaults
 from quorate.core.storage.file_errors import damaged, file_error
 from quorate.core.storage.folder import sync_folder
 from quorate.core.storage.io_thread import IoThread
 from quorate.core.storage.permissions import FILE_MODE
+from quorate.core.system import platform
 
 NAMES: Final = ("redo.0", "redo.1")
 GROWTH_BYTES: Final = 256 << 10

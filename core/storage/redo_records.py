@@ -17,8 +17,8 @@ from struct import Struct
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
-from quorate.core import codec
 from quorate.core.storage.file_errors import damaged
+from quorate.core.values import codec
 
 BLOCK_BYTES: Final = 4096
 SALT_BYTES: Final = 8

@@ -16,7 +16,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from quorate.core import codec, platform
 from quorate.core.errors import StorageFull
 from quorate.core.storage.file_errors import damaged, file_error
 from quorate.core.storage.folder import DATA_FILE, sync_folder
@@ -24,6 +23,8 @@ from quorate.core.storage.permissions import new_file
 from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.redo_files import NAMES as REDO_FILES
 from quorate.core.storage.state_store import need
+from quorate.core.system import platform
+from quorate.core.values import codec
 
 TABLE: Final = "meta"
 KEY: Final = b"seal"

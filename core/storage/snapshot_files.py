@@ -16,7 +16,6 @@ from pathlib import Path
 from threading import Event
 from typing import Any
 
-from quorate.core import codec, platform
 from quorate.core.errors import (
     CorruptStorage,
     Overloaded,
@@ -48,6 +47,8 @@ from quorate.core.storage.snapshots import (
 )
 from quorate.core.storage.verification import find_damage
 from quorate.core.storage.worker import Post, Worker
+from quorate.core.system import platform
+from quorate.core.values import codec
 
 _HASH_CHUNK_BYTES = 4 << 20
 _EXPORTING = "exporting.tmp"

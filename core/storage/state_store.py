@@ -17,7 +17,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import partial
 
-from quorate.core.clock import Scheduler
 from quorate.core.errors import (
     InvariantBroken,
     LimitExceeded,
@@ -28,6 +27,7 @@ from quorate.core.errors import (
 )
 from quorate.core.storage.engine import KEY_BYTES_MAX, Done, Engine, Record, Writer, check_record
 from quorate.core.storage.overlay import ABSENT, Layer, Slice, scan_layers
+from quorate.core.system.clock import Scheduler
 
 FLUSH_SLICE_RECORDS = 200
 """The puts per event loop iteration during a flush. They take about 0.3 ms."""

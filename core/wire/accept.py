@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from quorate.core.clock import NO_TIMER
 from quorate.core.errors import ConfigError
-from quorate.core.forks import keep_from_children
-from quorate.core.tasks import cancel_and_wait, start_task
+from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.forks import keep_from_children
+from quorate.core.system.tasks import cancel_and_wait, start_task
 from quorate.core.wire import address as addresses
 from quorate.core.wire.dialler import prepare
 from quorate.core.wire.frames import (

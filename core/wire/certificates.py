@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from quorate.core.clock import Clock
 from quorate.core.errors import ConfigError
+from quorate.core.system.clock import Clock
 from quorate.core.wire.auth import MutualTls, ServerTls
 from quorate.core.wire.tls import client_context, server_context
 from quorate.core.wire.x509 import Certificate, certificates

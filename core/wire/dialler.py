@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from aiohappyeyeballs import start_connection  # pyright: ignore[reportUnknownVariableType]
 
-from quorate.core.forks import keep_from_children
-from quorate.core.tasks import cancel_and_wait, start_task
+from quorate.core.system.forks import keep_from_children
+from quorate.core.system.tasks import cancel_and_wait, start_task
 from quorate.core.wire.address import is_numeric
 
 NOT_SENT_BYTES: Final = 32 * 1024

@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from enum import Enum, StrEnum
 from typing import Any, Final, cast
 
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.core.wire.auth import Auth, prove, verify
 from quorate.core.wire.peer_metadata import PeerMetadata, checked
 

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.errors import InvariantBroken
+from quorate.core.values import codec
 from quorate.core.wire import duplicate_ids
 from quorate.core.wire.accept import Inbound
 from quorate.core.wire.frames import Kind, ProtocolError, number_frame

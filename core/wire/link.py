@@ -15,9 +15,9 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
-from quorate.core.retry import backoff_s
-from quorate.core.tasks import cancel_and_wait, shield, start_task
-from quorate.core.timeouts import time_limit
+from quorate.core.calls.retry import backoff_s
+from quorate.core.system.tasks import cancel_and_wait, shield, start_task
+from quorate.core.system.timeouts import time_limit
 from quorate.core.wire import outbound
 from quorate.core.wire.address import parse
 from quorate.core.wire.dialler import Resolver

@@ -10,10 +10,10 @@ import random
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from quorate.core import codec
-from quorate.core.clock import NO_TIMER, Clock, SystemClock, fresh_random
 from quorate.core.errors import ConfigError, UsageError
-from quorate.core.tasks import start_task
+from quorate.core.system.clock import NO_TIMER, Clock, SystemClock, fresh_random
+from quorate.core.system.tasks import start_task
+from quorate.core.values import codec
 from quorate.core.wire import address as addresses
 from quorate.core.wire import report
 from quorate.core.wire.accept import Listener, bind

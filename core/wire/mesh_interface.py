@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
-from quorate.core.clock import Clock
+from quorate.core.system.clock import Clock
 from quorate.core.wire.auth import Auth
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.peer_metadata import PeerMetadata

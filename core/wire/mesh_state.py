@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 
-from quorate.core.clock import Clock
-from quorate.core.error_logging import RepeatFilter
+from quorate.core.system.clock import Clock
+from quorate.core.telemetry.error_logging import RepeatFilter
 from quorate.core.wire.certificates import Certificates
 from quorate.core.wire.handshake import LocalIdentity
 from quorate.core.wire.limits import WireLimits

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, Protocol, cast
 
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
 from quorate.core.wire import address as addresses
 from quorate.core.wire.dialler import Resolver, open_socket
 from quorate.core.wire.frames import FROM_ACCEPTOR, Decoder, Kind, ProtocolError, frame, number_of

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, cast
 
-from quorate.core import codec
+from quorate.core.values import codec
 
 ENTRIES_MAX: Final = 16
 TEXT_CHARS_MAX: Final = 255

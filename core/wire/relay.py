@@ -23,9 +23,9 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, cast
 
-from quorate.core import codec
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import LimitExceeded
+from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
+from quorate.core.values import codec
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links

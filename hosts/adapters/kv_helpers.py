@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import quorate
 from quorate import UsageError
-from quorate.core.retry import OutcomeTracker  # tidy-ok: one mechanism decides every outcome
+from quorate.core.calls.retry import OutcomeTracker  # tidy-ok: one mechanism decides every outcome
 
 T = TypeVar("T")
 

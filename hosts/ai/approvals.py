@@ -21,16 +21,16 @@ from pydantic_ai import (
 )
 from pydantic_ai.messages import ModelResponse
 
-from quorate.core import codec
 from quorate.core.errors import NotFound, Refused, Timeout, UsageError
 from quorate.core.group.fingerprints import first_write_wins
-from quorate.hosts.agents.runs.rows import MAIL, OVER, step_key
-from quorate.hosts.agents.runs.steps import current_run, emit, patched, receive, step
+from quorate.core.values import codec
+from quorate.hosts.agents.model.durable import fitting_id, request_id
 from quorate.hosts.ai.events import ApprovalDecision
 from quorate.hosts.ai.schemas import misfit
 from quorate.hosts.ai.tools import AGAIN
 from quorate.hosts.ai.values import Approval
-from quorate.hosts.model.durable import fitting_id, request_id
+from quorate.hosts.runs.rows import MAIL, OVER, step_key
+from quorate.hosts.runs.steps import current_run, emit, patched, receive, step
 from quorate.hosts.user_code.value_validation import encoded
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from typing import Any, Final
 from pydantic_ai.exceptions import ModelHTTPError
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.core.group.guards.limit import Limit
+from quorate.core.coordination.guards.limit import Limit
 from quorate.hosts.ai.files import chars_of
 
 CHARS_PER_TOKEN: Final = 3

@@ -23,7 +23,7 @@ from pydantic_ai.models import Model
 from pydantic_ai.usage import RunUsage, UsageLimits
 
 from quorate.consistency.store.levels import PlainLevel
-from quorate.core import typed
+from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.errors import (
     LimitExceeded,
     NotFound,
@@ -33,13 +33,10 @@ from quorate.core.errors import (
     StartFailed,
     UsageError,
 )
-from quorate.core.retry import OutcomeTracker, Retry
-from quorate.hosts.agents.api.agent import Agent, AgentServices
-from quorate.hosts.agents.runs.output import EventChannel
-from quorate.hosts.agents.runs.result_metadata import with_note
-from quorate.hosts.agents.runs.rows import OVER, RUNS, RunRow
-from quorate.hosts.agents.runs.run_purger import purge_runs_on_death
-from quorate.hosts.agents.runs.steps import StepCall, Steps, current_run, patched, step
+from quorate.core.values import typed
+from quorate.hosts.agents.model.durable import DurableOptions, durable, fitting_id, request_id
+from quorate.hosts.agents.model.hooks import options, shared
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.internal_api import size_after_turn
 from quorate.hosts.ai import durable_backend, files, partial_answer
 from quorate.hosts.ai.answer_view import ending_event, output_events, view_of, with_view
@@ -76,9 +73,12 @@ from quorate.hosts.ai.stored_events import Stored, for_page
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import DRAFT, LOG, PATIENT, Transcript, in_turn
 from quorate.hosts.ai.values import Answer, Approval, ChatMessage, Question, Reply, Usage
-from quorate.hosts.model.durable import DurableOptions, durable, fitting_id, request_id
-from quorate.hosts.model.hooks import options, shared
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.api.agent import Agent, AgentServices
+from quorate.hosts.runs.output import EventChannel
+from quorate.hosts.runs.result_metadata import with_note
+from quorate.hosts.runs.rows import OVER, RUNS, RunRow
+from quorate.hosts.runs.run_purger import purge_runs_on_death
+from quorate.hosts.runs.steps import StepCall, Steps, current_run, patched, step
 from quorate.hosts.user_code.value_validation import encoded
 
 LINE: Final = "chat.questions"

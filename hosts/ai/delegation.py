@@ -18,20 +18,11 @@ from pydantic import Field
 from pydantic_ai import RunContext, RunUsage, Tool, ToolFailed
 
 from quorate.core import errors
-from quorate.core.tasks import start_task
-from quorate.core.typed.details import unmarked
+from quorate.core.system.tasks import start_task
+from quorate.core.values.typed.details import unmarked
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import without_start
-from quorate.hosts.agents.runs.call_scopes import StepScope, current_scope
-from quorate.hosts.agents.runs.child_links import Link, links_of
-from quorate.hosts.agents.runs.children import Children
-from quorate.hosts.agents.runs.output import EventChannel, StepOutput
-from quorate.hosts.agents.runs.replay.tasks import digest
-from quorate.hosts.agents.runs.rows import OVER, PIECES, RUNS, STEPS, RunRow, read_run, step_key
-from quorate.hosts.agents.runs.run import Run, erase
-from quorate.hosts.agents.runs.steps import emit
-from quorate.hosts.agents.runs.watch import answer_of, find_run
+from quorate.hosts.agents.model.durable import TakenBack, fitting_id
 from quorate.hosts.ai.event_writer import DELTA_CHARS_MAX
 from quorate.hosts.ai.events import (
     PAGE,
@@ -47,7 +38,16 @@ from quorate.hosts.ai.stored_events import NO_RESULT, REDACTED, Stored, stored
 from quorate.hosts.ai.tools import AGAIN, CALL_S
 from quorate.hosts.ai.transcript import in_turn
 from quorate.hosts.ai.values import Approval, Usage
-from quorate.hosts.model.durable import TakenBack, fitting_id
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.runs.call_scopes import StepScope, current_scope
+from quorate.hosts.runs.child_links import Link, links_of
+from quorate.hosts.runs.children import Children
+from quorate.hosts.runs.output import EventChannel, StepOutput
+from quorate.hosts.runs.replay.tasks import digest
+from quorate.hosts.runs.rows import OVER, PIECES, RUNS, STEPS, RunRow, read_run, step_key
+from quorate.hosts.runs.run import Run, erase
+from quorate.hosts.runs.steps import emit
+from quorate.hosts.runs.watch import answer_of, find_run
 
 FAILURES: Final = (errors.AgentError, errors.AgentNotFound, errors.Cancelled, errors.LimitExceeded)
 """The errors of a specialist that the calling model gets as a failed tool call."""

@@ -41,12 +41,10 @@ from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.toolsets import FunctionToolset
 
+from quorate.core.calls.retry import Retry, group_members, retry_of
+from quorate.core.coordination.guards.limit import Limit
 from quorate.core.errors import StepsChanged, UsageError
-from quorate.core.group.guards.limit import Limit
-from quorate.core.retry import Retry, group_members, retry_of
-from quorate.hosts.agents.runs.call_scopes import current_step
-from quorate.hosts.agents.runs.step_gate import step_owner
-from quorate.hosts.agents.runs.steps import current_run, emit, last_step, sleep, step
+from quorate.hosts.agents.model.durable import fitting_id
 from quorate.hosts.ai.budget import guess, within
 from quorate.hosts.ai.private_api import (
     KeyedDurability,
@@ -57,7 +55,9 @@ from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_REPEATABLE, IS_TRANSI
 from quorate.hosts.ai.stream_errors import is_too_large, models_in, whole
 from quorate.hosts.ai.stream_timeout import StreamTimeout, current_timeout
 from quorate.hosts.ai.toolsets import Gate, Layers, Toolset, is_from_library, is_repeatable
-from quorate.hosts.model.durable import fitting_id
+from quorate.hosts.runs.call_scopes import current_step
+from quorate.hosts.runs.step_gate import step_owner
+from quorate.hosts.runs.steps import current_run, emit, last_step, sleep, step
 
 D = TypeVar("D")
 R = TypeVar("R")

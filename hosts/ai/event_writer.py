@@ -38,8 +38,7 @@ from pydantic_ai.messages import (
 from pydantic_ai.models import ModelRequestContext, ModelRequestParameters
 from pydantic_core import to_json
 
-from quorate.hosts.agents.runs.output import StepOutput
-from quorate.hosts.agents.runs.steps import current_run
+from quorate.hosts.agents.model.durable import request_id
 from quorate.hosts.ai import stored_events
 from quorate.hosts.ai.events import (
     ApprovalDecision,
@@ -50,7 +49,8 @@ from quorate.hosts.ai.events import (
 )
 from quorate.hosts.ai.stored_events import Stored, bounded_args, for_page, page_form, stored
 from quorate.hosts.ai.toolsets import overrides_hooks
-from quorate.hosts.model.durable import request_id
+from quorate.hosts.runs.output import StepOutput
+from quorate.hosts.runs.steps import current_run
 from quorate.hosts.user_code.value_validation import encoded
 
 DELTA_CHARS_MAX: Final = 16 * 1024

@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
 from pydantic_core import from_json
 
 from quorate.core.errors import QuorateError, UsageError
-from quorate.core.timeouts import time_limit
-from quorate.hosts.agents.runs.result_metadata import note_of, with_note
-from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.run import Run
+from quorate.core.system.timeouts import time_limit
+from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.ai.values import Reply, Usage
-from quorate.hosts.model.durable import TakenBack
+from quorate.hosts.runs.result_metadata import note_of, with_note
+from quorate.hosts.runs.rows import OVER
+from quorate.hosts.runs.run import Run
 
 if TYPE_CHECKING:
-    from quorate.hosts.agents.runs.watch import RunPieces
+    from quorate.hosts.runs.watch import RunPieces
 
 END_S: Final = 10.0
 """How long a reader that got an error waits to learn whether it is the run's own."""

@@ -10,11 +10,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError
-from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.watch import find_run
+from quorate.hosts.agents.model.envelope import decode_call
 from quorate.hosts.ai import files
 from quorate.hosts.ai.transcript import DRAFT, PATIENT
-from quorate.hosts.model.envelope import decode_call
+from quorate.hosts.runs.rows import OVER
+from quorate.hosts.runs.watch import find_run
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:

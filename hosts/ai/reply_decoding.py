@@ -9,8 +9,8 @@ from typing import Any, Union, cast
 
 from pydantic_ai import NativeOutput, PromptedOutput, ToolOutput
 
-from quorate.core import typed
-from quorate.core.typed.type_hints import function_hints
+from quorate.core.values import typed
+from quorate.core.values.typed.type_hints import function_hints
 from quorate.hosts.ai.values import Reply, Usage
 
 

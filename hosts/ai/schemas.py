@@ -9,7 +9,7 @@ from __future__ import annotations
 import operator
 from typing import Any, Final
 
-from quorate.core.value_checks import JSON_TYPES
+from quorate.core.values.value_checks import JSON_TYPES
 
 _BOUNDS: Final[dict[str, tuple[Any, str]]] = {
     "minimum": (operator.ge, "at least"),

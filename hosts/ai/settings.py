@@ -18,15 +18,15 @@ from pydantic_ai.capabilities import AbstractCapability, HandleDeferredToolCalls
 from pydantic_ai.models import Model, infer_model
 from pydantic_ai.toolsets import AbstractToolset, FunctionToolset
 
+from quorate.core.calls.retry import Retry, retry_of
+from quorate.core.coordination.guards.limit import Limit
 from quorate.core.errors import UsageError
-from quorate.core.group.guards.limit import Limit
-from quorate.core.retry import Retry, retry_of
-from quorate.hosts.agents.api.agent import Agent, AgentServices
 from quorate.hosts.ai.delegation import Specialist
 from quorate.hosts.ai.durable_backend import TRIES
 from quorate.hosts.ai.public_errors import log
 from quorate.hosts.ai.tools import AgentTools, as_tool
-from quorate.hosts.host import host_of
+from quorate.hosts.api.agent import Agent, AgentServices
+from quorate.hosts.node.host import host_of
 
 WHEN_LONG: Final = ("summarise", "cut", "refuse")
 _MODELS: WeakKeyDictionary[object, dict[str, Model]] = WeakKeyDictionary()

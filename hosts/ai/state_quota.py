@@ -11,11 +11,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import LimitExceeded
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.internal_api import delete_events, size_after_turn
 from quorate.hosts.ai.conversation import Conversation, Entry
 from quorate.hosts.ai.files import FILES
 from quorate.hosts.ai.transcript import BASE, LOG, Transcript
-from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

@@ -12,7 +12,7 @@ from pydantic_ai.models import Model
 from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.wrapper import WrapperModel
 
-from quorate.core.retry import group_members
+from quorate.core.calls.retry import group_members
 from quorate.hosts.ai.public_errors import FAILED_TOOL, IS_TRANSIENT
 
 ENDS_WITH_REASON: Final = frozenset(

@@ -17,7 +17,7 @@ from typing import Any, Final
 from pydantic_ai.exceptions import ModelTimeoutError
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
 from quorate.hosts.ai.private_api import HTTP_CLIENT_PATHS
 from quorate.hosts.ai.stream_errors import models_in
 

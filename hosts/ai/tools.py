@@ -15,13 +15,13 @@ from pydantic_ai import Tool
 from pydantic_ai.exceptions import ToolFailed
 from pydantic_ai.tools import ToolAnnotations
 
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import AgentError, UsageError
-from quorate.core.retry import Retry
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.agents.model.durable import DURABLE, fitting_id, request_id
+from quorate.hosts.agents.model.hooks import OPTIONS
 from quorate.hosts.ai.public_errors import tool_failure
-from quorate.hosts.model.durable import DURABLE, fitting_id, request_id
-from quorate.hosts.model.hooks import OPTIONS
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.api.agents import Agents
 
 AGAIN: Final = Retry(50, delay_max=2)
 CALL_S: Final = 60.0

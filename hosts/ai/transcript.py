@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pydantic_ai.messages import ModelMessage
 
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import Fenced, Unavailable, Unreadable
 from quorate.core.group.fingerprints import Attempt, attempting
-from quorate.core.retry import Retry
 from quorate.hosts.ai import files
 from quorate.hosts.ai.conversation import Conversation, Event, replaces
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable
 from typing import Any, Literal, NamedTuple, Protocol
 
-from quorate.hosts.agents.runs.result_metadata import NoteMixin
+from quorate.hosts.runs.result_metadata import NoteMixin
 
 Role = Literal["user", "assistant", "tool", "note"]
 

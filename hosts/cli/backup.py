@@ -14,15 +14,15 @@ from pathlib import Path
 from typing import Any
 
 from quorate.core.errors import ConfigError, UsageError
-from quorate.hosts.api.formatting.escaping import echo, word
-from quorate.hosts.backup.atomic_save import save
-from quorate.hosts.backup.info import BackupInfo, size_text
-from quorate.hosts.backup.recover import recover as recover_folder
-from quorate.hosts.backup.recover import survey
-from quorate.hosts.backup.restore import RestoredHost, hosts_of
-from quorate.hosts.backup.restore import restore as restore_folders
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.settings import peer
+from quorate.hosts.node.backup.atomic_save import save
+from quorate.hosts.node.backup.info import BackupInfo, size_text
+from quorate.hosts.node.backup.recover import recover as recover_folder
+from quorate.hosts.node.backup.recover import survey
+from quorate.hosts.node.backup.restore import RestoredHost, hosts_of
+from quorate.hosts.node.backup.restore import restore as restore_folders
+from quorate.hosts.operations.formatting.escaping import echo, word
 
 
 class ProgressLine:

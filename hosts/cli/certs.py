@@ -19,12 +19,12 @@ from typing import Any, Final
 
 from cryptography import x509
 
-from quorate.core import platform
 from quorate.core.errors import UsageError
 from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
+from quorate.core.system import platform
 from quorate.core.wire.ca import Authority, Key, Validity, pem_of
 from quorate.core.wire.x509 import certificates
-from quorate.hosts.api.formatting.escaping import echo, word
+from quorate.hosts.operations.formatting.escaping import echo, word
 from quorate.hosts.settings.config import check_host_id
 
 CA: Final = "ca"

@@ -16,11 +16,11 @@ from importlib import import_module
 from typing import Any, Final
 
 from quorate.core.errors import UsageError
-from quorate.hosts.api.formatting.escaping import echo, line
 from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.blocking import beside
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.standard_input import open_input, read_lines
+from quorate.hosts.operations.formatting.escaping import echo, line
 
 KIND: Final = "quorate.ai:Chat"
 READY_S: Final = 60.0
@@ -28,7 +28,7 @@ READY_S: Final = 60.0
 
 async def alone(args: argparse.Namespace) -> int:
     """Start a single host in this process and chat through it."""
-    from quorate.hosts.host import Host
+    from quorate.hosts.node.host import Host
 
     try:
         # The import takes seconds, so do it before the host has a lease to renew.

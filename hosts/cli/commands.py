@@ -1,4 +1,4 @@
-"""Builds the commands that `hosts/api` declares, and turns their arguments into HTTP requests."""
+"""Builds the commands that `hosts/operations` declares, and turns their arguments into HTTP requests."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, get_origin
 
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.hosts.api import table
-from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli.api_urls import segment
 from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_input, read_lines
+from quorate.hosts.operations import table
+from quorate.hosts.operations.formatting.escaping import echo
 
 if TYPE_CHECKING:
-    from quorate.hosts.api.fields import Field
-    from quorate.hosts.api.operation import Argument, Command, Operation
     from quorate.hosts.cli.client import AdminClient
+    from quorate.hosts.operations.fields import Field
+    from quorate.hosts.operations.operation import Argument, Command, Operation
 
 Answer = tuple[Any, str]
 """The value for `--json`, and the human-readable text."""
@@ -199,7 +199,7 @@ def _split_values(text: str) -> list[str]:
 
 
 def _from_json(field: Field, given: str | list[str], args: argparse.Namespace) -> Any:
-    from quorate.hosts.admin.json_values import parse_field
+    from quorate.hosts.operations.json_values import parse_field
 
     if isinstance(given, list):
         return [_from_json(field, one, args) for one in given]

@@ -6,10 +6,10 @@ import argparse
 import json
 import os
 
-from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli import commands
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
+from quorate.hosts.operations.formatting.escaping import echo
 from quorate.hosts.settings.text_files import token_lines
 from quorate.hosts.settings.value_checks import checked_path
 

@@ -13,12 +13,12 @@ import time
 from typing import Any
 
 from quorate.core.errors import UsageError
-from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.escaping import echo
+from quorate.hosts.api.health import LEVELS
 from quorate.hosts.cli.api_urls import segment
 from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.client import AdminClient, Problem
-from quorate.hosts.health.diagnosis import LEVELS
+from quorate.hosts.operations.formatting import tables
+from quorate.hosts.operations.formatting.escaping import echo
 
 ASK_AGAIN_S = 0.5
 

@@ -14,8 +14,8 @@ from quorate.consistency.check.history import History, MalformedHistory
 from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.wgl import STEPS_MAX
 from quorate.core.errors import UsageError
-from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli.standard_input import open_input
+from quorate.hosts.operations.formatting.escaping import echo
 from quorate.hosts.settings.value_checks import checked_path
 
 

@@ -14,11 +14,11 @@ import logging
 import os
 from contextlib import suppress
 
-from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli import logs
 from quorate.hosts.cli.settings import gather, secret_files
-from quorate.hosts.datadir.permissions import name_open_files
-from quorate.hosts.host import Host
+from quorate.hosts.node.datadir.permissions import name_open_files
+from quorate.hosts.node.host import Host
+from quorate.hosts.operations.formatting.escaping import echo
 
 
 async def run(args: argparse.Namespace) -> int:
@@ -37,7 +37,7 @@ async def run(args: argparse.Namespace) -> int:
         )
     async with host:
         _report_ready(host, as_json=args.json)
-        with suppress(asyncio.CancelledError):  # A signal; see `quorate.hosts.run_main`.
+        with suppress(asyncio.CancelledError):  # A signal; see `quorate.hosts.node.run_main`.
             await host.wait_stopped()  # The host has already logged the reason.
             return 1
     return 0

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from quorate.hosts.api.formatting.escaping import line, lines
+from quorate.hosts.operations.formatting.escaping import line, lines
 
 FIELDS: Final = ("agent", "correlation_id", "trace_id", "span_id")
 

@@ -14,12 +14,12 @@ from typing import Any
 
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.version import VERSION
-from quorate.hosts.admin.problems import problem as problem_of
-from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.escaping import echo
 from quorate.hosts.cli import blocking
 from quorate.hosts.cli.client import Problem
 from quorate.hosts.cli.parser import build, parse
+from quorate.hosts.operations.formatting import tables
+from quorate.hosts.operations.formatting.escaping import echo
+from quorate.hosts.operations.problems import problem as problem_of
 
 INTERRUPTED = 130
 WITH_LOOP = ("backup", "chat", "recover", "restore")
@@ -45,17 +45,17 @@ def main(argv: Sequence[str] | None = None, demo: Demo | None = None) -> int:
         return 2
     try:
         if args.command == "host" and not args.words:
-            from quorate.hosts import run_main
             from quorate.hosts.cli import host
+            from quorate.hosts.node import run_main
 
             return run_main.run(host.run(args))
         if args.command == "demo":
-            from quorate.hosts.cli import loop
+            from quorate.hosts.settings import loop
 
             assert demo is not None
             return loop.run(demo(args))
         if args.command in WITH_LOOP or (args.command == "run" and args.verb == "check"):
-            from quorate.hosts.cli import loop
+            from quorate.hosts.settings import loop
 
             return loop.run(_command(args))
         return blocking.run_without_loop(_command(args))

@@ -14,9 +14,9 @@ from functools import partial
 from typing import Any, NoReturn
 
 from quorate.consistency.check.model_names import MODELS
-from quorate.hosts.api import table
 from quorate.hosts.cli import backup_arguments, cert_arguments
 from quorate.hosts.cli import commands as declared
+from quorate.hosts.operations import table
 from quorate.hosts.settings.path_arguments import path_string
 
 ADMIN_DEFAULT = "127.0.0.1:7501"

@@ -11,11 +11,11 @@ from dataclasses import asdict
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from quorate.hosts.api.formatting.escaping import echo, line
 from quorate.hosts.cli.backup import download
 from quorate.hosts.cli.client import AdminClient
-from quorate.hosts.deploy_check.backup_runs import snapshot_of
-from quorate.hosts.deploy_check.check import Report, RunCheck
+from quorate.hosts.cli.deploy_check.backup_runs import snapshot_of
+from quorate.hosts.cli.deploy_check.check import Report, RunCheck
+from quorate.hosts.operations.formatting.escaping import echo, line
 
 EXAMPLE_RUNS_MAX = 3
 

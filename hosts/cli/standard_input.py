@@ -50,6 +50,6 @@ def is_piped() -> bool:
 
 def has_piped_input() -> bool:
     """Return whether a pipe or file has data now, without consuming any."""
-    from quorate.core import platform  # Most commands start faster without it.
+    from quorate.core.system import platform  # Most commands start faster without it.
 
     return is_piped() and platform.has_data(sys.stdin)

@@ -6,10 +6,10 @@ import argparse
 import json
 from typing import Any
 
-from quorate.hosts.api.formatting import tables
-from quorate.hosts.api.formatting.escaping import echo, line
 from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.client import AdminClient, Problem
+from quorate.hosts.operations.formatting import tables
+from quorate.hosts.operations.formatting.escaping import echo, line
 
 # --------------------------------------------------------------------------------------------------
 # Implements `quorate run watch` and `quorate run pieces`, which follow a run until it ends.
@@ -42,7 +42,7 @@ async def run_output(args: argparse.Namespace, client: AdminClient) -> int:
 
 
 # --------------------------------------------------------------------------------------------------
-# Implements `quorate topic watch`. `hosts/api/topics.py` declares the other verbs.
+# Implements `quorate topic watch`. `hosts/operations/topics.py` declares the other verbs.
 
 
 async def watch_topic(args: argparse.Namespace, client: AdminClient) -> int:

@@ -1,4 +1,4 @@
 """Implements `quorate.connect`, which gives the API of a host to a program that is not a member.
 
-The server side is in `hosts/admin/rpc`.
+The server side is in `hosts/server/rpc`.
 """

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from quorate.core.admission import LineStatistics, Ticket
+from quorate.core.calls.admission import LineStatistics, Ticket
+from quorate.core.calls.link_admission import LinkAdmission, LinkSpeed, flow_by_size
 from quorate.core.errors import Overloaded
-from quorate.core.link_admission import LinkAdmission, LinkSpeed, flow_by_size
 from quorate.core.wire.limits import SOCKET_BYTES
 from quorate.hosts.client.frames import Request
 from quorate.hosts.client.pending_call import PendingCall

@@ -9,25 +9,27 @@ import builtins
 from functools import partial
 from typing import Any, Unpack, cast
 
-from quorate.core.background_calls import resends_refusals
-from quorate.core.fence import unfenced
+from quorate.core.calls.background_calls import resends_refusals
+from quorate.core.calls.pagination import Page
+from quorate.core.calls.retry import Retry
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
-from quorate.core.pagination import Page
-from quorate.core.retry import Retry
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.api.agents import Agents, Start
-from quorate.hosts.agents.api.ignored_args import IgnoredArgsCheck
-from quorate.hosts.agents.api.listing import AgentInfo, AgentPages, fill, filter_of
-from quorate.hosts.agents.api.start_plans import START_S, Blueprint
+from quorate.core.system.fence import unfenced
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.dead_letters import DeadLetter, RetryableLetter
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
+from quorate.hosts.agents.model.classes import BUILT_IN, AgentBaseTypes, Classes, Method
+from quorate.hosts.agents.model.names import check_name
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.owner_links import check_link
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.api.agents import Agents, Start
+from quorate.hosts.api.ignored_args import IgnoredArgsCheck
+from quorate.hosts.api.listing import AgentInfo, AgentPages, fill, filter_of
+from quorate.hosts.api.start_plans import START_S, Blueprint
 from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
@@ -35,8 +37,6 @@ from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.topics import RemoteTopic
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.model.classes import BUILT_IN, AgentBaseTypes, Classes, Method
-from quorate.hosts.model.names import check_name
 from quorate.hosts.queues.queue import Queue
 from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
 

@@ -12,13 +12,13 @@ from functools import partial
 from itertools import count
 from typing import Any, cast
 
-from quorate.core import tracing
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.retry import Retry, backoff_s
 from quorate.core.errors import Overloaded, QuorateError, Unavailable
 from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
-from quorate.core.retry import Retry, backoff_s
-from quorate.core.value_checks import writable
+from quorate.core.telemetry import tracing
+from quorate.core.values.value_checks import writable
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.activation.priority_mailbox import rank_in
@@ -41,16 +41,10 @@ from quorate.hosts.agents.messaging.tell_queues import (
     PendingTell,
     TellQueues,
 )
-from quorate.hosts.agents.runs import proxy_interceptor
-from quorate.hosts.client.connection import log
-from quorate.hosts.client.frames import PATIENT_OPTION
-from quorate.hosts.client.pending_call import PendingCall
-from quorate.hosts.client.start_options import StartOptions
-from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
-from quorate.hosts.model.envelope import decode_call, encode_call
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import (
+from quorate.hosts.agents.model.durable_message import RETRY, WHY_CHARS_MAX, retry_fields
+from quorate.hosts.agents.model.envelope import decode_call, encode_call
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.message import (
     IMPLICIT,
     MESSAGE_BYTES,
     OWNER,
@@ -61,7 +55,13 @@ from quorate.hosts.model.message import (
     WAIT_S,
     WAITING_BYTES_MAX,
 )
-from quorate.hosts.model.signatures import Signature, read_answer
+from quorate.hosts.agents.model.signatures import Signature, read_answer
+from quorate.hosts.client.connection import log
+from quorate.hosts.client.frames import PATIENT_OPTION
+from quorate.hosts.client.pending_call import PendingCall
+from quorate.hosts.client.start_options import StartOptions
+from quorate.hosts.client.transport import RemoteTransport
+from quorate.hosts.runs import proxy_interceptor
 
 Call = tuple[str, str, Args, Named, "Named | None"]
 """(agent, method, args, kwargs, options)"""

@@ -15,35 +15,35 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorate.core import platform
+from quorate.core.calls.retry import Retry
+from quorate.core.coordination.kv import KV
+from quorate.core.coordination.leases import TTL_MIN_S, Leases
 from quorate.core.errors import ConfigError, UsageError
-from quorate.core.group.kv import KV
-from quorate.core.group.leases import TTL_MIN_S, Leases
 from quorate.core.group.transport import TIMEOUT_MAX_S
-from quorate.core.retry import Retry
-from quorate.core.tasks import run_to_completion
+from quorate.core.system import platform
+from quorate.core.system.tasks import run_to_completion
+from quorate.hosts.agents.model.log_context import label_log_records
+from quorate.hosts.api.client import Client
 from quorate.hosts.client.connection import PULSE_S, ClusterLink
 from quorate.hosts.client.dial import Dialler
 from quorate.hosts.client.host_only import refusal, refusing
-from quorate.hosts.client.interface import Client
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.model.log_context import label_log_records
 
 if TYPE_CHECKING:
     from quorate.consistency.store.session import Session
     from quorate.consistency.store.store import Store
-    from quorate.core.group.claims import Claims
-    from quorate.core.group.guards.guards import Guards
-    from quorate.core.group.name_registry import Registry
-    from quorate.hosts.agents.api.agents import Agents
-    from quorate.hosts.agents.runs.runs import Runs
+    from quorate.core.coordination.claims import Claims
+    from quorate.core.coordination.guards.guards import Guards
+    from quorate.core.coordination.name_registry import Registry
+    from quorate.hosts.api.agents import Agents
+    from quorate.hosts.api.health import Health
     from quorate.hosts.client.services import ClientServices
     from quorate.hosts.client.topics import RemoteTopic
-    from quorate.hosts.health.diagnosis import Health
     from quorate.hosts.queues.queue import Queue
+    from quorate.hosts.runs.runs import Runs
 
 _import_services: Final = partial(import_module, "quorate.hosts.client.services")
-if "quorate.hosts.host" in sys.modules:  # no later import may block a host; see also `host.py`
+if "quorate.hosts.node.host" in sys.modules:  # no later import may block a host; see also `host.py`
     _import_services()
 # A child would keep the modules that another thread has only half imported.
 platform.before_fork(_import_services)
@@ -240,7 +240,7 @@ class RemoteClient(Client):
     async def health(
         self, *, timeout: float | None = None, retry: Retry | int | None = None
     ) -> Health:
-        from quorate.hosts.health.diagnosis import health_of
+        from quorate.hosts.api.health import health_of
 
         verdict = await self._parts.transport.once.again(
             lambda left_s: self._parts.link.read("health", left_s),
@@ -258,7 +258,7 @@ class RemoteClient(Client):
         request_id: str | None = None,
         **fields: Any,
     ) -> Any:
-        from quorate.hosts.api import table
+        from quorate.hosts.operations import table
 
         link, once = self._parts.link, self._parts.transport.once
         declared = table.callable_by_name(operation)

@@ -18,9 +18,8 @@ from contextlib import suppress
 from contextvars import Context
 from typing import Any, Final
 
-from quorate.core import codec, tracing
-from quorate.core.admission import Admission, LineStatistics
-from quorate.core.clock import fresh_random
+from quorate.core.calls.admission import Admission, LineStatistics
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import (
     ConfigError,
     LockLost,
@@ -34,15 +33,17 @@ from quorate.core.errors import (
     Unsupported,
     UsageError,
 )
-from quorate.core.fence import LOST, current_fence
-from quorate.core.forks import keep_loop_from_children, tell_children
 from quorate.core.group import fingerprints
 from quorate.core.group.fenced_commands import is_fenced
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.machine.downgrade import downgrade
-from quorate.core.retry import backoff_s
-from quorate.core.tasks import cancel_and_wait, start_task
+from quorate.core.system.clock import fresh_random
+from quorate.core.system.fence import LOST, current_fence
+from quorate.core.system.forks import keep_loop_from_children, tell_children
+from quorate.core.system.tasks import cancel_and_wait, start_task
+from quorate.core.telemetry import tracing
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.client import frames
 from quorate.hosts.client.admission import ticket_of

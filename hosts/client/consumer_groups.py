@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final
 from weakref import WeakValueDictionary
 
+from quorate.core.coordination.leases import Leases
 from quorate.core.errors import (
     Forbidden,
     LeaseExpired,
@@ -17,10 +18,9 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group.crash_suspect_lock import CrashIsolation
-from quorate.core.group.leases import Leases
+from quorate.hosts.agents.model.envelope import shortened_trace, writable
 from quorate.hosts.client.connection import AGAIN_MAX_S, AGAIN_S
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.model.envelope import shortened_trace, writable
 from quorate.hosts.queues import sigterm
 from quorate.hosts.queues.worker_messages import CALL_S
 from quorate.hosts.queues.workers import GRACE_S, SUSPECT_POLL_S

@@ -27,14 +27,15 @@ from urllib.parse import quote
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 
-from quorate.core import platform, typed
 from quorate.core.errors import (
     ConfigError,
     NotCommitted,
     QuorateError,
     Unsupported,
 )
-from quorate.core.timeouts import time_limit
+from quorate.core.system import platform
+from quorate.core.system.timeouts import time_limit
+from quorate.core.values import typed
 from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_socket

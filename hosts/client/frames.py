@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core import codec
-from quorate.core.codec import Malformed
+from quorate.core.values import codec
+from quorate.core.values.codec import Malformed
 from quorate.core.version import PREVIOUS_RELEASE
 
 PATH: Final = "/v1/client"
@@ -67,9 +67,9 @@ class Request(NamedTuple):
     name: str = ""
     body: bytes = b""
     carried: bytes = b""
-    """For CALL, the trace context (see `core/tracing.py`). It is omitted if it is empty."""
+    """For CALL, the trace context (see `core/telemetry/tracing.py`). It is omitted if it is empty."""
     fence: bytes = b""
-    """For CALL, the claims on which its writes depend (see `core/fence.py`). It is omitted if it is
+    """For CALL, the claims on which its writes depend (see `core/system/fence.py`). It is omitted if it is
     empty, and for a host of 0.4.0."""
 
 

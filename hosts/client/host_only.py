@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NoReturn, TypeVar
 
+from quorate.core.calls.pagination import Pages
 from quorate.core.errors import UsageError
-from quorate.core.pagination import Pages
 
 T = TypeVar("T")
 REFUSED: list[str] = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from os.path import commonprefix
 from typing import cast
 
-from quorate.core.group.kv import KV
+from quorate.core.coordination.kv import KV
 from quorate.hosts.client.subscriptions import RemoteStream
 from quorate.hosts.client.transport import RemoteTransport, RemoteWatch
 

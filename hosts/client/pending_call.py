@@ -14,9 +14,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from quorate.core.codec import Malformed
 from quorate.core.errors import Cancelled, NotCommitted, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.loop_guard import fail_soon
+from quorate.core.values.codec import Malformed
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import unpack
 

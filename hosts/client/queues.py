@@ -22,7 +22,7 @@ from quorate.core.errors import (
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View, put_outcome

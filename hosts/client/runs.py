@@ -10,33 +10,33 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any, Never, TypeVar, Unpack, cast
 
-from quorate.core import codec
-from quorate.core.background_calls import call_context
+from quorate.core.calls.background_calls import call_context
+from quorate.core.calls.pagination import LocalPages, Page, check_limit, following
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.pagination import LocalPages, Page, check_limit, following
-from quorate.core.value_checks import zero_if_passed
+from quorate.core.values import codec
+from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
-from quorate.hosts.agents.runs.concurrency_keys import check_key, check_not_limited
-from quorate.hosts.agents.runs.listing import Order, Query
-from quorate.hosts.agents.runs.result_metadata import read_result, with_note
-from quorate.hosts.agents.runs.rows import check_channel
-from quorate.hosts.agents.runs.run import Run
-from quorate.hosts.agents.runs.runs import (
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
+from quorate.hosts.client.subscriptions import RemoteStream, wait_for
+from quorate.hosts.client.transport import RemoteTransport
+from quorate.hosts.operations.table import WIRE_PREFIX
+from quorate.hosts.runs.concurrency_keys import check_key, check_not_limited
+from quorate.hosts.runs.listing import Order, Query
+from quorate.hosts.runs.result_metadata import read_result, with_note
+from quorate.hosts.runs.rows import check_channel
+from quorate.hosts.runs.run import Run
+from quorate.hosts.runs.runs import (
     PAGE_ROWS_MAX,
     Runs,
     _Call,  # pyright: ignore[reportPrivateUsage]  # of the class that is inherited from
     _taken,  # pyright: ignore[reportPrivateUsage]  # the same
     check_retention,
 )
-from quorate.hosts.agents.runs.schedules import Schedule
-from quorate.hosts.agents.runs.timeline import PAGE_ENTRIES_MAX, check_page
-from quorate.hosts.agents.runs.watch import RunPieces, RunWatch
-from quorate.hosts.api.table import WIRE_PREFIX
-from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
-from quorate.hosts.client.subscriptions import RemoteStream, wait_for
-from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.runs.schedules import Schedule
+from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page
+from quorate.hosts.runs.watch import RunPieces, RunWatch
 from quorate.hosts.user_code.value_validation import check_id, encoded
 
 R = TypeVar("R")

@@ -9,14 +9,14 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
+from quorate.core.coordination.claims import Claims
+from quorate.core.coordination.guards.guards import Guards
+from quorate.core.coordination.leases import Leases
+from quorate.core.coordination.name_registry import Registry
 from quorate.core.errors import QuorateError
-from quorate.core.group.claims import Claims
 from quorate.core.group.crash_suspect_lock import CrashIsolation
-from quorate.core.group.guards.guards import Guards
-from quorate.core.group.leases import Leases
-from quorate.core.group.name_registry import Registry
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
-from quorate.hosts.api import table as table
+from quorate.hosts.api import health as health
 from quorate.hosts.client import stores as stores
 from quorate.hosts.client.agents import RemoteAgents
 from quorate.hosts.client.calls import RemoteCalls
@@ -26,7 +26,7 @@ from quorate.hosts.client.dial import process_name
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.runs import RemoteRuns
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.health import diagnosis as diagnosis
+from quorate.hosts.operations import table as table
 
 GIVE_UP_S: Final = 2.0
 """The time limit for revoking leases at shutdown. Leases that are not revoked expire."""

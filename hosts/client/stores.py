@@ -20,9 +20,8 @@ from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
 from quorate.consistency.store.tokens import check_shape
 from quorate.consistency.store.typed_store import TypedStore
-from quorate.core import typed
-from quorate.core.acting_instance import refuse_if_replaced
-from quorate.core.background_calls import resends_refusals
+from quorate.core.calls.acting_instance import refuse_if_replaced
+from quorate.core.calls.background_calls import resends_refusals
 from quorate.core.errors import (
     ForgedToken,
     SessionLost,
@@ -30,8 +29,9 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.timeouts import time_limit
-from quorate.core.value_checks import check_size
+from quorate.core.system.timeouts import time_limit
+from quorate.core.values import typed
+from quorate.core.values.value_checks import check_size
 from quorate.hosts.client.connection import NEW_GROUP
 from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.transport import RemoteTransport

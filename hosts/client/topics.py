@@ -11,17 +11,18 @@ from typing import Any, cast
 
 from quorate.consistency.store.levels import default_level
 from quorate.consistency.store.receipts import Receipt
-from quorate.core import tracing, typed
-from quorate.core.acting_instance import refuse_if_replaced
-from quorate.core.background_calls import resends_refusals
+from quorate.core.calls.acting_instance import refuse_if_replaced
+from quorate.core.calls.background_calls import resends_refusals
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted
-from quorate.core.retry import Retry
-from quorate.hosts.api.table import WIRE_PREFIX
+from quorate.core.telemetry import tracing
+from quorate.core.values import typed
+from quorate.hosts.agents.model.topic_messages import check_word
 from quorate.hosts.client.connection import NEW_GROUP, ClusterLink
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.stores import in_session, receipt_of
 from quorate.hosts.client.subscriptions import RemoteStream
-from quorate.hosts.model.topic_messages import check_word
+from quorate.hosts.operations.table import WIRE_PREFIX
 from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.members import Member
 from quorate.hosts.topics.remote_groups import ConsumerGroupId

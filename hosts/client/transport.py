@@ -10,11 +10,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
-from quorate.core.background_calls import call_context, resend
-from quorate.core.clock import Clock, Scheduler, SystemClock
-from quorate.core.error_logging import FailureLog, PersistentErrors
+from quorate.core.calls.background_calls import call_context, resend
 from quorate.core.errors import UsageError
-from quorate.core.fence import current_fence, refuse_if_lost
 from quorate.core.group.fenced_commands import is_fenced, is_repeatable
 from quorate.core.group.idempotency import IdempotentProposer, WriteKeywords
 from quorate.core.group.large_values import LargeValueTransfer
@@ -27,6 +24,9 @@ from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord
 from quorate.core.machine.watches import Space
+from quorate.core.system.clock import Clock, Scheduler, SystemClock
+from quorate.core.system.fence import current_fence, refuse_if_lost
+from quorate.core.telemetry.error_logging import FailureLog, PersistentErrors
 from quorate.hosts.client.connection import FENCED, ClusterLink, log
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 

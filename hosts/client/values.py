@@ -11,7 +11,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any, Final
 
-from quorate.core import codec
+from quorate.core.calls.pagination import Page
 from quorate.core.errors import (
     AgentError,
     LimitExceeded,
@@ -19,11 +19,11 @@ from quorate.core.errors import (
     Unsupported,
     UsageError,
 )
-from quorate.core.pagination import Page
-from quorate.core.typed.details import MarkedValue
+from quorate.core.values import codec
+from quorate.core.values.typed.details import MarkedValue
+from quorate.hosts.agents.model.durable import TakenBack
+from quorate.hosts.agents.model.envelope import error_of, error_parts
 from quorate.hosts.client.frames import BODY_BYTES_MAX
-from quorate.hosts.model.durable import TakenBack
-from quorate.hosts.model.envelope import error_of, error_parts
 
 RECORDS: Final = {
     **dict.fromkeys(
@@ -31,10 +31,10 @@ RECORDS: Final = {
         "quorate.core.machine.records",
     ),
     "LockRecord": "quorate.core.machine.records",
-    "AgentInfo": "quorate.hosts.agents.api.listing",
+    "AgentInfo": "quorate.hosts.api.listing",
     "Location": "quorate.hosts.agents.directory.directory",
-    "Progress": "quorate.hosts.agents.runs.watch",
-    "Schedule": "quorate.hosts.agents.runs.schedules",
+    "Progress": "quorate.hosts.runs.watch",
+    "Schedule": "quorate.hosts.runs.schedules",
     "Bounded": "quorate.consistency.store.levels",
     "Entry": "quorate.consistency.store.receipts",
     "Version": "quorate.consistency.store.receipts",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded, Unsupported, UsageError
 from quorate.core.machine.jobs.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
 from quorate.hosts.user_code.value_validation import check_id

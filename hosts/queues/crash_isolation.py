@@ -10,7 +10,7 @@ import math
 from contextlib import suppress
 
 from quorate.core.group.crash_suspect_lock import CrashIsolation
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
 
 
 class IsolationSlot:

@@ -21,7 +21,7 @@ from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import DECLINED_MAX_S, Verb
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS
-from quorate.core.tasks import resolve, start_task
+from quorate.core.system.tasks import resolve, start_task
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of

@@ -13,24 +13,26 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, Final, NamedTuple
 
-from quorate.core import retry_policy, tracing, typed
-from quorate.core.acting_instance import acting_instance
-from quorate.core.background_calls import begin_background
-from quorate.core.error_logging import Cause
+from quorate.core.calls import retry_policy
+from quorate.core.calls.acting_instance import acting_instance
+from quorate.core.calls.background_calls import begin_background
+from quorate.core.calls.retry import ErrorClasses, Retry, retry_of
 from quorate.core.errors import JobLost, NotFound, QuorateError, StorageFull, Timeout, UsageError
 from quorate.core.group.fingerprints import current_attempt
 from quorate.core.group.large_values import Collected
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
-from quorate.core.retry import ErrorClasses, Retry, retry_of
-from quorate.core.tasks import resolve, start_task
-from quorate.core.timeouts import time_limit
-from quorate.core.typed.details import unmarked
-from quorate.core.typed.type_hints import call_signature, function_hints
-from quorate.hosts.model.departure import CLEAN_UP_S
-from quorate.hosts.model.durable import request_id
-from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.core.system.tasks import resolve, start_task
+from quorate.core.system.timeouts import time_limit
+from quorate.core.telemetry import tracing
+from quorate.core.telemetry.error_logging import Cause
+from quorate.core.values import typed
+from quorate.core.values.typed.details import unmarked
+from quorate.core.values.typed.type_hints import call_signature, function_hints
+from quorate.hosts.agents.model.departure import CLEAN_UP_S
+from quorate.hosts.agents.model.durable import request_id
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.job import Job, QueueRef

@@ -6,15 +6,15 @@ from collections.abc import Awaitable, Callable, Generator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, Unpack
 
-from quorate.core import codec, typed
+from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import JobFailed, UsageError
-from quorate.core.fence import write_in_flight
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.large_values import Collected
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference, size_of
-from quorate.core.public_api import PublicApi
-from quorate.core.typed.details import unmarked
-from quorate.core.value_checks import zero_if_passed
+from quorate.core.system.fence import write_in_flight
+from quorate.core.values import codec, typed
+from quorate.core.values.typed.details import unmarked
+from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, describe_large, encoded

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
 
-from quorate.core.error_logging import RepeatFilter
+from quorate.core.calls.pagination import PageBudget
 from quorate.core.errors import (
     JobLost,
     LockLost,
@@ -36,7 +36,7 @@ from quorate.core.machine.jobs.job_commands import (
 from quorate.core.machine.jobs.job_rows import RESULTS, STATUSES, JobRow, Verb, unset_options
 from quorate.core.machine.jobs.queue import Waiter
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
-from quorate.core.pagination import PageBudget
+from quorate.core.telemetry.error_logging import RepeatFilter
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.request_retries import with_retries

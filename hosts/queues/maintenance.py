@@ -13,14 +13,14 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.machine.jobs.job_rows import JobRow
-from quorate.hosts.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.worker_messages import CALL_S
 from quorate.hosts.queues.writes import Running, Writes
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 PAGE_ROWS: Final = 500
 TAKEOVER_S: Final = 2.0

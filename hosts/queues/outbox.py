@@ -16,30 +16,30 @@ from contextvars import Context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack
 
-from quorate.core import codec
-from quorate.core.background_calls import until_answered
+from quorate.core.calls.background_calls import until_answered
 from quorate.core.errors import NoQuorum, QuorateError, Refused, UsageError
 from quorate.core.group.fingerprints import attempting
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, OUTBOX, NewJob, outbox_key
 from quorate.core.machine.large_values import is_reference
-from quorate.core.tasks import start_task
+from quorate.core.system.tasks import start_task
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.messaging.options import DELIVERIES
-from quorate.hosts.agents.runs.call_scopes import BodyScope, content_of, current_scope
+from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
+from quorate.hosts.agents.model.turn import PendingCommit, Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
-from quorate.hosts.model.leader_task import LeaderTask
-from quorate.hosts.model.repeated_attempts import idempotent_attempt
-from quorate.hosts.model.turn import PendingCommit, Turn, current_turn
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.job import Job, QueueRef
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, View, encode_options
 from quorate.hosts.queues.writes import position_of, read_job, size_of_job
+from quorate.hosts.runs.call_scopes import BodyScope, content_of, current_scope
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 T = TypeVar("T")
 PAGE_ROWS: Final = 16

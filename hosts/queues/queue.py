@@ -13,10 +13,10 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypedDict, TypeVar, Unpack
 
-from quorate.core import tracing, typed
-from quorate.core.acting_instance import acting_instance, refuse_if_replaced
-from quorate.core.background_calls import call_context, wait_for_earlier_turns
-from quorate.core.codec import canonical
+from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
+from quorate.core.calls.background_calls import call_context, wait_for_earlier_turns
+from quorate.core.calls.pagination import PAGE_ROWS, Page, Pages
+from quorate.core.calls.retry import OutcomeTracker, Retry, retry_of
 from quorate.core.errors import (
     LockLost,
     NotFound,
@@ -27,7 +27,6 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
-from quorate.core.fence import current_fence, refuse_if_lost, write_in_flight
 from quorate.core.group.fingerprints import (
     FINGERPRINT,
     current_attempt,
@@ -39,13 +38,15 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.stage_names import list_stages
 from quorate.core.machine.large_values import is_reference
-from quorate.core.pagination import PAGE_ROWS, Page, Pages
-from quorate.core.retry import OutcomeTracker, Retry, retry_of
-from quorate.core.typed import V, check_type
-from quorate.core.value_checks import zero_if_passed
+from quorate.core.system.fence import current_fence, refuse_if_lost, write_in_flight
+from quorate.core.telemetry import tracing
+from quorate.core.values import typed
+from quorate.core.values.codec import canonical
+from quorate.core.values.typed import V, check_type
+from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.agents.activation.activation import activation_of
-from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.hooks import Delivery
+from quorate.hosts.agents.model.durable_message import retry_fields
+from quorate.hosts.agents.model.hooks import Delivery
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.handler_runner import WORKERS_MAX, Limits, Stage, Worker
 from quorate.hosts.queues.job import Job, QueueRef, revision_of
@@ -68,7 +69,7 @@ from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
     from quorate.core.group.transport import GroupTransport
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.model.turn import Turn
     from quorate.hosts.queues.job_service import Jobs
 
 _R = TypeVar("_R")

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from quorate.core.error_logging import PersistentErrors
+from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RemovedFromCluster, Stopped, StorageFailed, Unavailable
-from quorate.core.retry import OutcomeTracker
+from quorate.core.telemetry.error_logging import PersistentErrors
 
 T = TypeVar("T")
 AGAIN_S: Final = 0.1

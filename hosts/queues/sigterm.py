@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary
 
-from quorate.core import platform
+from quorate.core.system import platform
 
 AFTER_GRACE_S: Final = 7.0
 """How long after the grace period the process ends even if its event loop is blocked."""

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.clock import Timer
 from quorate.core.errors import QuorateError, Stopped
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
+from quorate.core.system.clock import Timer
 from quorate.core.wire.relay import RELAY
 from quorate.hosts.queues.worker_messages import Report, Turn, View
 from quorate.hosts.queues.writes import Writes

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine.jobs.job_commands import BYTES_MAX, JOBS_MAX, Options, Take, check_carried
 from quorate.core.machine.jobs.job_rows import Verb
+from quorate.core.values import codec
 from quorate.hosts.queues import checks
 
 CALL_S: Final = 5.0

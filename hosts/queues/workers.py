@@ -16,7 +16,7 @@ from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb, unset_options
-from quorate.core.tasks import retrieve_error, shield, start_task
+from quorate.core.system.tasks import retrieve_error, shield, start_task
 from quorate.hosts.queues import checks, sigterm
 from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.consumers import ConsumerRegistry

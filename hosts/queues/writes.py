@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.core.machine import results
 from quorate.core.machine.commands import Command, with_uploads
@@ -17,6 +16,7 @@ from quorate.core.machine.jobs.job_commands import Cursor, NewJob, Options, Take
 from quorate.core.machine.jobs.job_rows import RESULTS, JobRow
 from quorate.core.machine.large_values import MAGIC, REFERENCE_BYTES
 from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.values import codec
 from quorate.hosts.queues.worker_messages import CALL_S, Report, size_of
 
 if TYPE_CHECKING:

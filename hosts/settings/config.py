@@ -18,8 +18,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, cast
 
+from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import ConfigError
-from quorate.core.public_api import PublicApi
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S

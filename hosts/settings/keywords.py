@@ -1,6 +1,6 @@
 """Keyword types for editors and type checkers, which cannot derive them from a dataclass.
 
-The dataclasses have the meanings and defaults. `tests/hosts/host/test_coexistence.py` checks that
+The dataclasses have the meanings and defaults. `tests/hosts/node/host/test_coexistence.py` checks that
 both agree.
 """
 

@@ -19,10 +19,10 @@ from contextvars import ContextVar
 from copy import copy
 from typing import Any, Final, TypeVar
 
-from quorate.core.background_calls import forget_earlier_turns, wait_for_earlier_turns
+from quorate.core.calls.background_calls import forget_earlier_turns, wait_for_earlier_turns
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
-from quorate.core.fence import Grant, add_grant, current_fence, remove_grant
-from quorate.core.tasks import shield, start_task
+from quorate.core.system.fence import Grant, add_grant, current_fence, remove_grant
+from quorate.core.system.tasks import shield, start_task
 from quorate.hosts.sync.threads import start_loop
 
 T = TypeVar("T")

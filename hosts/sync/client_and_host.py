@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any, Self
 from weakref import WeakSet
 
+import quorate.hosts.api.client as facade
 import quorate.hosts.client.client as connected
-import quorate.hosts.client.interface as facade
-from quorate.core import platform
-from quorate.core.context_manager_errors import needs_plain_with
+from quorate.core.calls.context_manager_errors import needs_plain_with
 from quorate.core.errors import Stopped, UsageError
+from quorate.core.system import platform
 from quorate.hosts.sync.bridge import Bridge
 from quorate.hosts.sync.threads import uses_eventlet, uses_gevent
 from quorate.hosts.sync.wrappers import Handle, methods_of
@@ -183,7 +183,7 @@ class Host(Client):
     """
 
     def __init__(self, host_id: str, *, data: str | Path, **settings: Any) -> None:
-        from quorate.hosts import host  # a client must not load the Raft engine
+        from quorate.hosts.node import host  # a client must not load the Raft engine
 
         super().__init__(partial(host.Host, host_id, data=data, **settings))
 
@@ -204,7 +204,7 @@ class Host(Client):
             ConfigError: The ID or a setting is invalid.
             WrongDataFolder: The folder is in use.
         """
-        from quorate.hosts import host
+        from quorate.hosts.node import host
 
         return cls(host.Host.open(data, host_id=host_id, **settings).id, data=data, **settings)
 

@@ -23,7 +23,7 @@ from importlib import import_module
 from typing import Any, Final, TypeVar
 
 from quorate.core.group.loop_guard import complete
-from quorate.core.platform import thread_exists
+from quorate.core.system.platform import thread_exists
 from quorate.hosts.user_code.call_user_code import use_executor
 
 T = TypeVar("T")

@@ -17,14 +17,14 @@ from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, 
 from functools import cache, partial, wraps
 from typing import Any, Self, cast
 
-from quorate.core.context_manager_errors import needs_plain_with
+from quorate.core.calls.context_manager_errors import needs_plain_with
+from quorate.core.calls.pagination import Page
+from quorate.core.calls.public_api import internal_names
+from quorate.core.coordination.guards.limit import Budget
+from quorate.core.coordination.mirror import Followed
 from quorate.core.errors import Timeout, UsageError
-from quorate.core.group.guards.limit import Budget
-from quorate.core.group.mirror import Followed
-from quorate.core.pagination import Page
-from quorate.core.public_api import internal_names
-from quorate.core.tasks import shield
-from quorate.core.timeouts import time_limit
+from quorate.core.system.tasks import shield
+from quorate.core.system.timeouts import time_limit
 from quorate.hosts.queues import sigterm
 from quorate.hosts.sync.bridge import Block, Bridge
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases

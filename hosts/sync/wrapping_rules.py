@@ -12,7 +12,7 @@ from copy import copy
 from functools import lru_cache, update_wrapper
 from typing import Any, Final
 
-from quorate.core.retry import Retry
+from quorate.core.calls.retry import Retry
 from quorate.hosts.user_code.call_user_code import call_in_thread
 
 WITHOUT_COROUTINES: Final = frozenset(

@@ -13,11 +13,11 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, Unpack
 
-from quorate.core.context_manager_errors import needs_async_with
+from quorate.core.calls.context_manager_errors import needs_async_with
+from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import ConfigError, Timeout, UsageError
-from quorate.core.public_api import PublicApi
 from quorate.core.wire.port_allocator import free_addresses
-from quorate.hosts.host import Host, drain_workers
+from quorate.hosts.node.host import Host, drain_workers
 from quorate.hosts.settings.keywords import HostSettings
 from quorate.hosts.settings.value_checks import checked_path
 from quorate.hosts.testing.cluster_programs import HostPrograms

@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 from quorate.core.errors import Stopped, Unavailable, UsageError
 
 if TYPE_CHECKING:
-    from quorate.hosts.host import Host
+    from quorate.hosts.node.host import Host
 
 T = TypeVar("T")
 StartHook = Callable[["Host"], object]

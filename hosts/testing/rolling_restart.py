@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from quorate.core.errors import QuorateError, Timeout
 
 if TYPE_CHECKING:
-    from quorate.hosts.host import Host
+    from quorate.hosts.node.host import Host
     from quorate.hosts.testing.cluster import Cluster
 
 WAIT_S = 120.0

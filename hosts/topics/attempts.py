@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from quorate.core.retry import Retry, backoff_s
-from quorate.core.retry_policy import after_failure
+from quorate.core.calls.retry import Retry, backoff_s
+from quorate.core.calls.retry_policy import after_failure
 from quorate.hosts.topics.rows import Row
 from quorate.hosts.user_code.failures import text_of
 

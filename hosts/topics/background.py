@@ -13,15 +13,16 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from quorate.core import codec, tracing
-from quorate.core.clock import Timer
 from quorate.core.errors import Stopped, Unavailable
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import TXN_OPS_MAX
-from quorate.core.tasks import start_task
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.turn import current_turn
+from quorate.core.system.clock import Timer
+from quorate.core.system.tasks import start_task
+from quorate.core.telemetry import tracing
+from quorate.core.values import codec
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.topics import rows
 
 Work = Callable[..., Awaitable[object]]

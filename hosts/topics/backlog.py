@@ -12,10 +12,10 @@ import math
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from quorate.core import codec
 from quorate.core.errors import Overloaded
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.patterns import Pattern
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.topics import dead_letters, rows
 from quorate.hosts.topics.background import BackgroundWork

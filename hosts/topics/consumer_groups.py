@@ -15,17 +15,17 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, NamedTuple
 
-from quorate.core import codec
-from quorate.core.error_logging import Cause
+from quorate.core.coordination.leases import Lease
 from quorate.core.errors import UsageError
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S
-from quorate.core.group.leases import Lease
 from quorate.core.group.watch import AFTER_CATCH_UP
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
+from quorate.core.telemetry.error_logging import Cause
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
-from quorate.hosts.model.crashes import has_survived
-from quorate.hosts.model.departure import Phase
+from quorate.hosts.agents.model.crashes import has_survived
+from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.attempts import HOST_LOST, Claim, FailedAttempt
 from quorate.hosts.topics.background import ROUND_BYTES, BackgroundWork

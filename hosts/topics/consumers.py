@@ -16,14 +16,14 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
-from quorate.core.clock import Timer
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted, QuorateError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.transport import GroupTransport
-from quorate.core.retry import Retry
-from quorate.core.timeouts import time_limit
-from quorate.hosts.model.departure import CLEAN_UP_S
+from quorate.core.system.clock import Timer
+from quorate.core.system.timeouts import time_limit
+from quorate.hosts.agents.model.departure import CLEAN_UP_S
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.rows import Row

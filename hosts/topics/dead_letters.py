@@ -11,13 +11,13 @@ import re
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine.commands import Command
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.machine.machine import Machine
-from quorate.hosts.model import durable_message
-from quorate.hosts.model.topic_messages import Message
+from quorate.core.values import codec
+from quorate.hosts.agents.model import durable_message
+from quorate.hosts.agents.model.topic_messages import Message
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import Claim
 from quorate.hosts.topics.background import BackgroundWork

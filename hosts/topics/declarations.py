@@ -13,10 +13,10 @@ from typing import Any, Final, NamedTuple
 from quorate.core.errors import Timeout
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.machine.limits import TXN_OPS_MAX
-from quorate.core.timeouts import time_limit
-from quorate.hosts.model.classes import AgentClass
-from quorate.hosts.model.durable_message import retry_fields
-from quorate.hosts.model.topic_messages import handled_by
+from quorate.core.system.timeouts import time_limit
+from quorate.hosts.agents.model.classes import AgentClass
+from quorate.hosts.agents.model.durable_message import retry_fields
+from quorate.hosts.agents.model.topic_messages import handled_by
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
 

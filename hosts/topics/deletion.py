@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from quorate.core import codec
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.coordination.kv import KV
 from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
-from quorate.core.group.kv import KV
 from quorate.core.machine import commands
-from quorate.core.retry import OutcomeTracker
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
+from quorate.core.values import codec
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
 from quorate.hosts.topics.declarations import PendingDeclarations

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from heapq import heappop, heappush, merge
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.group.group import Group
-from quorate.hosts.model.durable_message import DEAD_OVERHEAD_BYTES
+from quorate.core.values import codec
+from quorate.hosts.agents.model.durable_message import DEAD_OVERHEAD_BYTES
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim
 

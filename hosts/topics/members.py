@@ -9,16 +9,16 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from quorate.core import tracing
-from quorate.core.acting_instance import acting_instance
-from quorate.core.background_calls import begin_background, end_background
-from quorate.core.clock import NO_TIMER
+from quorate.core.calls.acting_instance import acting_instance
+from quorate.core.calls.background_calls import begin_background, end_background
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
 from quorate.core.group.applied_signal import AppliedSignal
-from quorate.core.retry import Retry
-from quorate.core.tasks import start_task
-from quorate.core.timeouts import time_limit
-from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import start_task
+from quorate.core.system.timeouts import time_limit
+from quorate.core.telemetry import tracing
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.topics.attempts import FailedAttempt
 from quorate.hosts.topics.consumers import Consumers
 from quorate.hosts.topics.rows import Row

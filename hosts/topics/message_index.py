@@ -19,7 +19,7 @@ from weakref import WeakSet
 
 from quorate.core.errors import InvariantBroken
 from quorate.core.machine.patterns import Pattern
-from quorate.core.tuples import maker
+from quorate.core.structures.tuples import maker
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.group_index import GroupIndex

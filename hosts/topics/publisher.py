@@ -19,16 +19,17 @@ from quorate.consistency.store.session_repair import check_session, needs_check
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.writes import wait_for_actor
-from quorate.core import codec, tracing
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
-from quorate.core.fence import refuse_if_lost
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.batching import Batcher, BatchLimits
 from quorate.core.machine import results
-from quorate.core.tuples import maker
+from quorate.core.structures.tuples import maker
+from quorate.core.system.fence import refuse_if_lost
+from quorate.core.telemetry import tracing
+from quorate.core.values import codec
 from quorate.hosts.agents.activation.activation import activation_of
-from quorate.hosts.model.topic_messages import check_word
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.agents.model.topic_messages import check_word
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, size_of
 from quorate.hosts.topics.backlog import Backlogs

@@ -18,15 +18,15 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple, TypedDict
 
-from quorate.core import codec
+from quorate.core.calls.retry import Retry
+from quorate.core.calls.retry_policy import is_retried, retry_after_s
 from quorate.core.errors import BreakerOpen, Compacted, Fenced, LeaseExpired, QuorateError
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S, CrashIsolation
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
-from quorate.core.retry import Retry
-from quorate.core.retry_policy import is_retried, retry_after_s
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
+from quorate.core.values import codec
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim, FailedAttempt
 from quorate.hosts.topics.consumer_groups import GroupConsumer, GroupContext, Round

@@ -16,7 +16,7 @@ from operator import attrgetter
 from typing import Final, cast
 
 from quorate.core.machine.patterns import Pattern
-from quorate.core.usage_warnings import warn_once
+from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step

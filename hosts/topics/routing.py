@@ -15,16 +15,16 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import islice, takewhile
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.patterns import Pattern
 from quorate.core.machine.write_batch import AGENT_MESSAGES, AgentChange
-from quorate.hosts.model.durable_message import DurableMessage, list_as_dead, waits
-from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.names import check_name
-from quorate.hosts.model.topic_messages import KEY
+from quorate.core.values import codec
+from quorate.hosts.agents.model.durable_message import DurableMessage, list_as_dead, waits
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.names import check_name
+from quorate.hosts.agents.model.topic_messages import KEY
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step
 from quorate.hosts.topics.declarations import Handler, read_handler

@@ -13,15 +13,15 @@ from collections.abc import AsyncIterator, Iterator
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from quorate.core import codec, typed
 from quorate.core.errors import LimitExceeded
 from quorate.core.group.group import Group
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import TOPICS
-from quorate.core.tracing import Carried
-from quorate.hosts.model.topic_messages import Message, check_word
+from quorate.core.telemetry.tracing import Carried
+from quorate.core.values import codec, typed
+from quorate.hosts.agents.model.topic_messages import Message, check_word
 
 NAMESPACE: Final = TOPICS
 MESSAGE: Final = "m"

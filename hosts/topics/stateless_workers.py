@@ -13,9 +13,9 @@ from contextlib import AbstractContextManager, suppress
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
-from quorate.core import codec, typed
 from quorate.core.errors import Unavailable, UsageError
 from quorate.core.machine import commands, results
+from quorate.core.values import codec, typed
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.consumers import missed

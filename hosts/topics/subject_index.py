@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Generic, TypeVar
 
 from quorate.core.machine.patterns import Pattern
-from quorate.core.prefix_index import PrefixIndex
+from quorate.core.structures.prefix_index import PrefixIndex
 
 T = TypeVar("T")
 

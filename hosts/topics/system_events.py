@@ -11,10 +11,11 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from quorate.core import codec, tracing
-from quorate.core.error_logging import Cause
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.machine.records import Event
+from quorate.core.telemetry import tracing
+from quorate.core.telemetry.error_logging import Cause
+from quorate.core.values import codec
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork, Step
 from quorate.hosts.topics.declarations import AGENT_EVENTS, PendingDeclarations

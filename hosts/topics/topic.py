@@ -13,16 +13,16 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 
 from quorate.consistency.store.options import UpdateOptions
 from quorate.consistency.store.receipts import Receipt
-from quorate.core import typed
-from quorate.core.acting_instance import acting_instance, refuse_if_replaced
-from quorate.core.background_calls import call_context, resend, wait_for_earlier_turns
+from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
+from quorate.core.calls.background_calls import call_context, resend, wait_for_earlier_turns
+from quorate.core.calls.public_api import PublicApi
+from quorate.core.calls.retry import OutcomeTracker, Retry, retry_of
+from quorate.core.coordination.kv import KV
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
-from quorate.core.fence import write_in_flight
-from quorate.core.group.kv import KV
 from quorate.core.machine.patterns import Pattern
-from quorate.core.public_api import PublicApi
-from quorate.core.retry import OutcomeTracker, Retry, retry_of
-from quorate.hosts.model.topic_messages import Message, check_word
+from quorate.core.system.fence import write_in_flight
+from quorate.core.values import typed
+from quorate.hosts.agents.model.topic_messages import Message, check_word
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
 from quorate.hosts.topics.declarations import read_handler

@@ -14,13 +14,13 @@ from itertools import islice
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from quorate.core import codec
-from quorate.core.group.leases import Lease
+from quorate.core.calls.retry import Retry
+from quorate.core.coordination.leases import Lease
 from quorate.core.group.watch import AFTER_CATCH_UP
 from quorate.core.machine.write_batch import EVENT_FIELDS
-from quorate.core.retry import Retry
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.topic_messages import check_word
+from quorate.core.values import codec
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.topic_messages import check_word
 from quorate.hosts.topics import group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.backlog import Backlogs

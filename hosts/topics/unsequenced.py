@@ -16,7 +16,7 @@ from typing import Final
 
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded
 from quorate.core.group.applied_signal import AppliedSignal
 from quorate.hosts.topics import rows

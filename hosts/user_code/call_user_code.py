@@ -19,8 +19,8 @@ from contextvars import ContextVar, copy_context
 from typing import Any, Final, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-from quorate.core import platform
-from quorate.core.tasks import close_coroutine, shield
+from quorate.core.system import platform
+from quorate.core.system.tasks import close_coroutine, shield
 from quorate.hosts.user_code.event_loop_affinity import needs_loop
 
 T = TypeVar("T")

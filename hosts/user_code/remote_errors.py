@@ -10,11 +10,11 @@ from inspect import getattr_static
 from types import BuiltinFunctionType, MemberDescriptorType
 from typing import Any, Final, TypeGuard, cast
 
-from quorate.core import codec, typed
 from quorate.core.errors import AgentError, QuorateError
-from quorate.core.typed.type_hints import class_hints, function_hints
-from quorate.core.usage_warnings import is_library, warn_once
-from quorate.core.value_checks import is_plain, writable
+from quorate.core.telemetry.usage_warnings import is_library, warn_once
+from quorate.core.values import codec, typed
+from quorate.core.values.typed.type_hints import class_hints, function_hints
+from quorate.core.values.value_checks import is_plain, writable
 
 # --------------------------------------------------------------------------------------------------
 # Encodes the attributes of an exception, and sets them on the rebuilt one.

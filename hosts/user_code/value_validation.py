@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NotCommitted, UsageError
 from quorate.core.machine.large_values import is_reference, size_of
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
-from quorate.core.value_checks import check_text
+from quorate.core.values import codec
+from quorate.core.values.value_checks import check_text
 
 if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from quorate.bench.load.histogram import Histogram, bucket_of, merged, value_of
 from quorate.bench.report.summary_stats import median, spread_percent, summary
-from quorate.core.histogram import percentile
+from quorate.core.structures.histogram import percentile
 
 LATENCIES = st.lists(st.integers(0, 10**11), min_size=1, max_size=300)
 PERCENTS = st.sampled_from([1, 25, 50, 90, 99, 99.9, 100])

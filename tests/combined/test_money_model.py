@@ -12,11 +12,11 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.messaging import guaranteed_tells
-from quorate.hosts.agents.runs import seen_values
-from quorate.hosts.agents.runs.replay import body
-from quorate.hosts.agents.runs.steps import StepCall
-from quorate.hosts.model.repeated_attempts import IdempotentAttempt
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
 from quorate.hosts.queues import outbox
+from quorate.hosts.runs import seen_values
+from quorate.hosts.runs.replay import body
+from quorate.hosts.runs.steps import StepCall
 from quorate.hosts.testing.cluster_programs import HostPrograms
 from quorate.hosts.testing.rolling_restart import restart_when_safe
 from quorate.hosts.topics import retention, rows

@@ -10,11 +10,11 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core import retry
+from quorate.core.calls import retry
 from quorate.core.group.group import Group
 from quorate.hosts.agents.directory import host_overrides
-from quorate.hosts.agents.runs.rows import STEPS
-from quorate.hosts.membership.members import Members
+from quorate.hosts.node.membership.members import Members
+from quorate.hosts.runs.rows import STEPS
 
 commands_left = ContextVar("commands_left", default=None)
 

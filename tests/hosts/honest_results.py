@@ -12,7 +12,7 @@ import pytest
 
 import quorate
 from quorate import Else, If, Then, exists, get_prefix, put, value
-from quorate.core import pagination
+from quorate.core.calls import pagination
 
 ROWS = 1100
 NOON = datetime(2026, 3, 28, 12, tzinfo=ZoneInfo("Europe/Paris"))

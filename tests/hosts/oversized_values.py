@@ -9,7 +9,7 @@ import pydantic
 import pytest
 
 import quorate
-from tests.hosts.admin.real_hosts import served
+from tests.hosts.server.real_hosts import served
 
 MEMORY_BYTES_MAX = 1 << 30
 BLOB = bytes(1 << 20)

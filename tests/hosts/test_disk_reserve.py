@@ -8,8 +8,8 @@ import pytest
 import quorate
 from quorate import StorageFull
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import on_three_hosts, run_on_three_hosts
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 GIB = 1 << 30

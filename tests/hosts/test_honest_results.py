@@ -4,11 +4,13 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core import pagination, typed
-from quorate.core.group import fingerprints, idempotency, kv_results, read_modify_write, txn
-from quorate.core.typed import defaults, exact_types
+from quorate.core.calls import pagination
+from quorate.core.coordination import kv_results, read_modify_write, txn
+from quorate.core.group import fingerprints, idempotency
+from quorate.core.values import typed
+from quorate.core.values.typed import defaults, exact_types
 from tests.hosts import honest_results as checks
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 
 def on_host(check, **settings):

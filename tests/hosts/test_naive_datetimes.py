@@ -8,10 +8,10 @@ from typing import Any
 import pydantic
 
 import quorate
-from quorate.core import codec, typed
-from quorate.hosts.admin.json_values import from_json, to_json
-from tests.hosts.agents.runs.hosts import pause
+from quorate.core.values import codec, typed
+from quorate.hosts.operations.json_values import from_json, to_json
 from tests.hosts.queues.support import on_three_hosts
+from tests.hosts.runs.hosts import pause
 
 NOON = datetime(2026, 1, 1, 12, 0, 0, 5)
 

@@ -11,13 +11,13 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.namespaces import RECEIPTS
-from quorate.hosts.agents import call_owners
-from quorate.hosts.agents.runs import call_matcher, executor
-from quorate.hosts.agents.runs.replay.body import Body
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt
 from quorate.hosts.agents.state import deduplication
-from quorate.hosts.model.repeated_attempts import IdempotentAttempt
+from quorate.hosts.node.engine import call_owners
+from quorate.hosts.runs import call_matcher, executor
+from quorate.hosts.runs.replay.body import Body
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
 HERE = {}
@@ -619,7 +619,7 @@ async def test_a_body_that_loops_over_a_changing_listing_loses_no_call(source):
 
 
 async def test_a_retried_body_lists_afresh_and_no_listing_is_too_large(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.agents.runs.body_calls.LISTING_BYTES_MAX", 3 << 20)
+    monkeypatch.setattr("quorate.hosts.runs.body_calls.LISTING_BYTES_MAX", 3 << 20)
     async with cluster_of(2) as (cluster, host):
 
         async def body(agent):

@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core import usage_warnings
+from quorate.core.telemetry import usage_warnings
 
 UNLOADED_S = 120
 """A wait that is long enough for a run to be unloaded, and so to be replayed."""

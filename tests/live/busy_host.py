@@ -5,7 +5,7 @@ import sys
 import time
 
 from quorate.hosts.cli.main import main
-from quorate.hosts.stalls.heartbeat_thread import HeartbeatThread
+from quorate.hosts.node.stalls.heartbeat_thread import HeartbeatThread
 
 
 def block(number, _):

@@ -21,7 +21,7 @@ from typing import Any
 from weakref import WeakSet
 
 from quorate import Host
-from quorate.core import forks
+from quorate.core.system import forks
 
 WORK_S = 120.0
 

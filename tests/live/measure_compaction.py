@@ -6,7 +6,7 @@ import tempfile
 import time
 
 from quorate import Host
-from quorate.hosts.datadir import compaction
+from quorate.hosts.node.disk_space import compaction
 
 WRITERS, VALUE_BYTES = 16, 200_000
 

@@ -9,7 +9,7 @@ import sys
 from quorate import Agent
 from quorate.hosts.cli import host as command
 from quorate.hosts.cli.main import main
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 
 class Counter(Agent):

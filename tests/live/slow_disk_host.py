@@ -12,7 +12,7 @@ from quorate import Agent
 from quorate.core.storage.faults import SwitchedFaults
 from quorate.hosts.cli import host as command
 from quorate.hosts.cli.main import main
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 SYNC_S = 3.0
 AGENT = "tests.live.slow_disk_host:Recorder"

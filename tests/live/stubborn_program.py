@@ -10,7 +10,7 @@ import time
 from contextlib import suppress
 
 import quorate
-from quorate.hosts import run_main
+from quorate.hosts.node import run_main
 
 run_main.MAIN_S = run_main.THREADS_S = 0.3
 

@@ -16,7 +16,7 @@ import quorate
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses
 from tests.browser import chromium, window
-from tests.hosts.agents.runs.hosts import standing
+from tests.hosts.runs.hosts import standing
 from tests.live.examples_support import EXAMPLES, MAX_WAIT_S, running, wait_for
 from tests.live.support import MODEL, host_and_provider
 from tests.tidy.source import ROOT

@@ -12,7 +12,7 @@ from pydantic_ai.providers.openai import OpenAIProvider
 import quorate
 from quorate.ai import Chat
 from quorate.hosts.ai import stream_errors
-from tests.hosts.agents.runs.hosts import standing
+from tests.hosts.runs.hosts import standing
 from tests.scenarios import run_real
 
 pytestmark = pytest.mark.processes

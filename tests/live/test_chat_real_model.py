@@ -17,7 +17,7 @@ import pytest
 import quorate
 import quorate.ai
 from quorate.core.wire.port_allocator import free_addresses
-from tests.hosts.agents.runs.hosts import standing
+from tests.hosts.runs.hosts import standing
 from tests.live.examples_support import wait_for
 from tests.live.processes import SECRET, START_S, HostProcess, cluster, wait_for_leader
 

@@ -12,7 +12,7 @@ import quorate
 from quorate import Cluster
 from quorate.core.errors import CorruptStorage, QuorateError
 from quorate.core.storage import lmdb_open, redo_engine
-from quorate.hosts.health import damage_monitor
+from quorate.hosts.node.health import damage_monitor
 from tests.hosts.client.cluster_support import until
 from tests.scenarios import FAST, run_real
 

@@ -7,8 +7,8 @@ from contextlib import suppress
 import pytest
 
 from tests.browser import chromium, window
-from tests.hosts.agents.runs.orders import CALLS, Orders
-from tests.hosts.operate.failures import Stuck, line_of, start_stuck
+from tests.hosts.node.operate.failures import Stuck, line_of, start_stuck
+from tests.hosts.runs.orders import CALLS, Orders
 from tests.live.dashboard_shop import AGAIN, ODD, TOKENS, shop
 from tests.live.support import PHONE, Reader
 

@@ -196,7 +196,7 @@ async def clients_are_listed(reader, cluster):
 @pytest.mark.runner(run=asyncio.run)
 async def test_the_dashboard_shows_queues_locks_clients_and_guards(tmp_path, monkeypatch):
     program = chromium()
-    monkeypatch.setattr("quorate.hosts.health.queues.UNSERVED_AFTER_S", 1)
+    monkeypatch.setattr("quorate.hosts.node.health.queues.UNSERVED_AFTER_S", 1)
     cluster, tasks = Shop(tmp_path), []
 
     def start(work):

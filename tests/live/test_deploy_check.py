@@ -10,15 +10,15 @@ import aiohttp
 import pytest
 
 import quorate
+from quorate.hosts.cli.deploy_check.backup_runs import Snapshot
 from quorate.hosts.cli.main import main
-from quorate.hosts.deploy_check.backup_runs import Snapshot
 from tests.browser import chromium, window
-from tests.hosts.deploy_check import shop
+from tests.hosts.cli.deploy_check import shop
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
 
-SHOP = "tests.hosts.deploy_check.shop"
+SHOP = "tests.hosts.cli.deploy_check.shop"
 TOKEN = "a-token-of-some-length"
 
 
@@ -151,7 +151,7 @@ def test_a_backup_of_the_last_release_is_read(tmp_path, capsys):
 
 
 def test_a_chat_that_waits_for_approval_is_checked(tmp_path, capsys):
-    from tests.hosts.deploy_check.shop_chat import Assistant
+    from tests.hosts.cli.deploy_check.shop_chat import Assistant
 
     async def make():
         async with host_with(tmp_path, shop.Order) as host:

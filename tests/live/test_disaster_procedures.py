@@ -7,8 +7,8 @@ import pytest
 
 import quorate
 from quorate.core.wire.port_allocator import free_addresses
-from quorate.hosts.backup import bootstrap_entry
-from tests.hosts.backup.features import Features, eventually
+from quorate.hosts.node.backup import bootstrap_entry
+from tests.hosts.node.backup.features import Features, eventually
 from tests.scenarios import FAST, run_real
 
 pytestmark = pytest.mark.processes

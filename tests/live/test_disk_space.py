@@ -11,9 +11,10 @@ from quorate import Cluster
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import Stopped, StorageFull, Timeout
 from quorate.core.storage import copier, rewrite
-from quorate.hosts.datadir import compaction, free_pages, usage
-from tests.hosts.admin.real_hosts import run
+from quorate.hosts.node.datadir import free_pages
+from quorate.hosts.node.disk_space import compaction, usage
 from tests.hosts.client.cluster_support import until
+from tests.hosts.server.real_hosts import run
 from tests.scenarios import FAST, run_real
 
 pytestmark = pytest.mark.processes

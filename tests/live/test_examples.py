@@ -141,7 +141,9 @@ def test_the_data_pipeline_has_its_results_after_a_kill_too(tmp_path):
 
 
 def test_a_usage_warning_of_an_example_is_noticed(tmp_path):
-    program = "from quorate.core.usage_warnings import warn_once; warn_once('subject', 'text')"
+    program = (
+        "from quorate.core.telemetry.usage_warnings import warn_once; warn_once('subject', 'text')"
+    )
     with (
         pytest.raises(AssertionError, match="usage warning"),
         running(tmp_path, "-c", program) as one,

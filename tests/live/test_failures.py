@@ -7,8 +7,8 @@ import pytest
 
 import quorate
 from quorate.hosts.cli.main import main
-from tests.hosts.operate.failures import Stuck, charge, line_of, start_stuck
-from tests.hosts.operate.failures import failures as failures
+from tests.hosts.node.operate.failures import Stuck, charge, line_of, start_stuck
+from tests.hosts.node.operate.failures import failures as failures
 
 pytestmark = pytest.mark.processes
 

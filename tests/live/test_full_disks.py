@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from quorate import Cluster, StorageFull, connect
-from quorate.hosts.datadir.folder import DataFolder
+from quorate.hosts.node.datadir.folder import DataFolder
 from tests.hosts.client.cluster_support import hosts, ports
 from tests.scenarios import run_real
 

@@ -23,8 +23,8 @@ from quorate.chaos.live.cluster.links import Condition, ProxyLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.environment import child_environment
 from quorate.core.wire.port_allocator import free_addresses, free_ports
-from quorate.hosts.stalls import heartbeat_process
-from quorate.hosts.stalls.heartbeat_process import HeartbeatProcess
+from quorate.hosts.node.stalls import heartbeat_process
+from quorate.hosts.node.stalls.heartbeat_process import HeartbeatProcess
 from tests.certificates import dev_certificates
 from tests.chaos_server import toxiproxy_binary
 

@@ -16,7 +16,7 @@ import pytest
 
 import quorate.sync
 from quorate.chaos.process.environment import child_environment
-from quorate.core import platform
+from quorate.core.system import platform
 from tests.tidy.source import ROOT, python_sources
 
 pytestmark = pytest.mark.processes
@@ -103,4 +103,4 @@ def test_only_the_platform_module_uses_calls_that_differ_between_systems():
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name)
         if f"{node.value.id}.{node.attr}" in differing
     }
-    assert users == {"core/platform.py"}
+    assert users == {"core/system/platform.py"}

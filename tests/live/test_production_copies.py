@@ -7,12 +7,12 @@ import socket
 import pytest
 
 import quorate
-from quorate.core.group import txn
+from quorate.core.coordination import txn
 from quorate.core.machine.limits import REQUEST_OVERHEAD_BYTES
 from quorate.core.machine.store import EVENTS, REQUESTS
-from quorate.hosts.backup import erasure
 from quorate.hosts.cli import dispatch
 from quorate.hosts.cli.parser import parse
+from quorate.hosts.node.backup import erasure
 from tests.scenarios import run_real
 
 pytestmark = pytest.mark.sockets

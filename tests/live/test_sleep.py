@@ -17,8 +17,8 @@ import pytest
 
 from quorate import Host, LockLost
 from quorate.chaos.process.environment import child_environment
-from quorate.core.clock import SystemClock
-from quorate.core.platform import ELAPSED_CLOCK, elapsed_s
+from quorate.core.system.clock import SystemClock
+from quorate.core.system.platform import ELAPSED_CLOCK, elapsed_s
 
 pytestmark = pytest.mark.processes
 

@@ -13,8 +13,8 @@ import pytest
 import quorate
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.settings.roles import ROLES
-from tests.hosts.admin.support import command
 from tests.hosts.client.cluster_support import PATIENT, TOKEN, hosts, ports, scenario, until
+from tests.hosts.server.support import command
 from tests.live.examples_support import EXAMPLES
 from tests.live.three_hosts import ThreeHosts
 

@@ -10,11 +10,11 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc.queues import SILENT_WORKER_S
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.queues.fetcher import JobFetcher
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.waits import Waits
+from quorate.hosts.server.rpc.queues import SILENT_WORKER_S
 from tests.hosts.client.cluster_support import (
     PATIENT,
     Line,

@@ -13,7 +13,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from quorate.core.public_api import internal_names
+from quorate.core.calls.public_api import internal_names
 
 MODULES = ("quorate", "quorate.ai", "quorate.sync")
 DOCUMENTED_PATHS = (("quorate.hosts.agents.messaging.proxy", "AgentProxy"),)

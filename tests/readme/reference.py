@@ -9,9 +9,9 @@ import re
 import tomllib
 from collections.abc import Callable
 
-from quorate.hosts.api import table
-from quorate.hosts.api.operation import Operation
 from quorate.hosts.cli.parser import build
+from quorate.hosts.operations import table
+from quorate.hosts.operations.operation import Operation
 from tests.readme.words import EVERYWHERE, commands
 from tests.tidy.source import ROOT
 
@@ -82,7 +82,7 @@ def command_page(text: str) -> str:
 def metrics_page(text: str) -> str:
     """Replace everything after the introduction."""
     text = text.partition("\n## ")[0]
-    descriptions = (ROOT / "hosts/admin/metric_descriptions.toml").read_text(encoding="utf-8")
+    descriptions = (ROOT / "hosts/server/metric_descriptions.toml").read_text(encoding="utf-8")
     for title, metrics in tomllib.loads(descriptions).items():
         text += f"\n## {title}\n\n| Metric | Description |\n| --- | --- |\n"
         text += "".join(_cells(f"`{name}`", _sentence(about)) for name, about in metrics.items())

@@ -70,7 +70,7 @@ LEVELS: tuple[Level, ...] = (
             "consistency/replica/test_power_loss.py::test_an_acknowledgement_before_the_sync_is_caught",
             "consistency/store/test_api.py::test_bounded_reads_hold_what_was_acknowledged_before",
             "consistency/store/test_cut_off.py::test_a_severed_bound_is_refused_though_links_are_up",
-            "hosts/partition/test_reports.py::test_the_report_names_what_was_changed_on_both_sides",
+            "hosts/node/partition/test_reports.py::test_the_report_names_what_was_changed_on_both_sides",
             "consistency/store/test_documented_levels.py::test_the_manual_describes_each_level",
         ),
     ),

@@ -22,7 +22,7 @@ from quorate.core.wire.port_allocator import free_addresses
 from quorate.hosts.cli.main import main
 from quorate.hosts.cli.parser import build
 from quorate.hosts.cli.settings import gather
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 T = TypeVar("T")
 ADDRESS = re.compile(r"(?<![\w.])[\w-]+(?:\.[\w-]+)+:\d{4}\b")

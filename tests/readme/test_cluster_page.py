@@ -11,7 +11,7 @@ from urllib.request import urlopen
 import pytest
 
 from quorate.hosts.cli.parser import build
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from quorate.hosts.settings.config import Settings, load_toml
 from tests.readme.pages import blocks
 from tests.tidy.source import ROOT

@@ -12,7 +12,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.public_api import PublicApi, internal_names
+from quorate.core.calls.public_api import PublicApi, internal_names
 from tests.readme.api import members, public
 from tests.scenarios import FAST
 

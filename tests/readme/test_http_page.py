@@ -1,4 +1,4 @@
-"""The manual's tables of operations and commands are those that `hosts/api` declares."""
+"""The manual's tables of operations and commands are those that `hosts/operations` declares."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import inspect
 
 import pytest
 
-from quorate.hosts.api import queues
+from quorate.hosts.operations import queues
 from tests.readme.reference import PAGES
 from tests.tidy.source import ROOT
 

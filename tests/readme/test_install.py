@@ -77,7 +77,7 @@ def test_the_built_package_runs_the_first_program_in_an_empty_environment(tmp_pa
     assert names_in(again) == names_in(wheel)
     assert not [name for name in names_in(wheel) if name.endswith((".svg", ".png", ".md"))]
     for name in ("metric_descriptions", "openapi_examples"):
-        assert f"quorate/hosts/admin/{name}.toml" in names_in(wheel)
+        assert f"quorate/hosts/server/{name}.toml" in names_in(wheel)
     assert wheel.stat().st_size < WHEEL_BYTES_MAX
 
     python, packages = empty_environment(tmp_path / "empty")

@@ -7,7 +7,7 @@ import re
 import pytest
 
 import quorate
-from quorate.core.public_api import internal_names
+from quorate.core.calls.public_api import internal_names
 from tests.readme.pages import PAGES
 
 

@@ -52,7 +52,7 @@ def test_the_python_of_a_page_runs_as_written(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setitem(sys.modules, "__main__", sys.modules["__main__"])
-    monkeypatch.setattr("quorate.core.tracing._variables", {})
+    monkeypatch.setattr("quorate.core.telemetry.tracing._variables", {})
     run_page.main(page)
     shown = capsys.readouterr()
     assert shown.out or page.parent.name == "reference", "an example should show something"

@@ -10,7 +10,7 @@ import pytest
 
 from quorate import Host
 from quorate.hosts.settings.config import Settings
-from tests.hosts.admin.real_hosts import (
+from tests.hosts.server.real_hosts import (
     run,
 )
 from tests.tidy.source import ROOT

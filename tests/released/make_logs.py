@@ -14,7 +14,6 @@ from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from quorate.core import codec
 from quorate.core.machine import commands, ops
 from quorate.core.machine.agents import agent_commands
 from quorate.core.machine.jobs import job_commands as jobs
@@ -22,6 +21,7 @@ from quorate.core.machine.jobs.job_commands import Options, Take
 from quorate.core.machine.large_values import hash_reference
 from quorate.core.machine.limits import REQUESTS_BYTES_MAX, REQUESTS_CROWDED_RATIO
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.values import codec
 from tests.live.releases import COMMAND_VERSIONS, run_python, source_tree
 from tests.released import apply_log
 from tests.released.support import LOGS

@@ -11,7 +11,7 @@ from importlib import import_module
 
 import pytest
 
-from quorate.core import codec
+from quorate.core.values import codec
 from tests.released.apply_log import outcome_of
 from tests.released.support import LOGS
 from tests.tidy.source import ROOT

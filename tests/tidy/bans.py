@@ -7,17 +7,17 @@ import ast
 from tests.tidy.source import LAYERS, Finding, Source
 
 BANNED_IMPORTS = {
-    "pickle": "core.codec",
-    "marshal": "core.codec",
+    "pickle": "core.values.codec",
+    "marshal": "core.values.codec",
     "shelve": "core.storage",
-    "dill": "core.codec",
-    "cloudpickle": "core.codec",
+    "dill": "core.values.codec",
+    "cloudpickle": "core.values.codec",
 }
 BANNED_CALLS = {"eval": "parse it", "exec": "write a function", "__import__": "import it"}
 MATCHING_METHODS = ("startswith", "endswith", "find", "search", "match", "fullmatch")
 MATCH_ERROR_TEXT = {
-    "hosts/admin/rpc/runs.py": "compares two errors",
-    "hosts/agents/api/pool.py": "looks for the worker's name, not for the wording",
+    "hosts/server/rpc/runs.py": "compares two errors",
+    "hosts/api/pool.py": "looks for the worker's name, not for the wording",
     "hosts/ai/budget.py": "an error of this process",
     "hosts/ai/stream_errors.py": "errors of model providers",
     "hosts/ai/events.py": "compares two errors",
@@ -43,7 +43,7 @@ def bans(source: Source) -> list[Finding]:
                 findings += source.find(node.lineno, f"{name}() is banned: {BANNED_CALLS[name]}")
         is_shield = isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "shield"
         if is_shield and source.layer in LAYERS:
-            text = "asyncio.shield logs handled errors on Python 3.14: use core.tasks"
+            text = "asyncio.shield logs handled errors on Python 3.14: use core.system.tasks"
             findings += source.find(node.lineno, text)
     return findings
 

@@ -26,35 +26,35 @@ AGENT_FOLDERS = (
 ADAPTERS = "hosts/adapters"
 
 RANKS = {
-    **dict.fromkeys(("core/errors", "core/forks", "core/version"), 0),
+    **dict.fromkeys(("core/errors", "core/system/forks", "core/version"), 0),
     "hosts/user_code": 4.2,
-    "hosts/model": 4.5,
+    "hosts/agents/model": 4.5,
     "hosts/topics": 14.7,  # its consumer groups stop as the workers of queues do
     "hosts/queues": 14.5,  # it uses runs, and the API of agents hands it out
-    "core/platform": -1,
-    "core/fence": 0.1,
-    "core/tasks": 0.2,
-    "core/context_manager_errors": 0,
-    "core/public_api": 0,
-    "core/clock": 0,
-    "core/codec": 0,
-    "core/value_checks": 0,
-    "core/timeouts": -1,
-    "core/tuples": 0,
-    "core/histogram": 0,
+    "core/system/platform": -1,
+    "core/system/fence": 0.1,
+    "core/system/tasks": 0.2,
+    "core/calls/context_manager_errors": 0,
+    "core/calls/public_api": 0,
+    "core/system/clock": 0,
+    "core/values/codec": 0,
+    "core/values/value_checks": 0,
+    "core/system/timeouts": -1,
+    "core/structures/tuples": 0,
+    "core/structures/histogram": 0,
     "core/overload_errors": 0.25,
-    "core/admission": 0.5,
-    "core/link_admission": 0.6,
-    "core/usage_warnings": 0.1,
-    "core/pagination": 0.5,
-    "core/prefix_index": 0,
-    "core/error_logging": 0.5,
-    "core/retry": 0.5,  # the links use its backoff
-    "core/retry_policy": 1,
-    "core/background_calls": 1,
-    "core/acting_instance": 1,
-    "core/sorted_names": 0,
-    "core/typed": 0,
+    "core/calls/admission": 0.5,
+    "core/calls/link_admission": 0.6,
+    "core/telemetry/usage_warnings": 0.1,
+    "core/calls/pagination": 0.5,
+    "core/structures/prefix_index": 0,
+    "core/telemetry/error_logging": 0.5,
+    "core/calls/retry": 0.5,  # the links use its backoff
+    "core/calls/retry_policy": 1,
+    "core/calls/background_calls": 1,
+    "core/calls/acting_instance": 1,
+    "core/structures/sorted_names": 0,
+    "core/values/typed": 0,
     "core/machine": 1,
     "core/storage": 1,
     "core/wire": 1,
@@ -65,10 +65,10 @@ RANKS = {
     **{f"hosts/agents/{name}": height for height, name in enumerate(AGENT_FOLDERS, 5)},
     "hosts/agents": 38,  # builds all of these
     **dict.fromkeys(
-        ("hosts/admin/json_values", "hosts/admin/problems"), 38.5
+        ("hosts/server/json_values", "hosts/server/problems"), 38.5
     ),  # the command uses them
     "hosts": 39,
-    "hosts/admin": 39.5,  # serves the table in hosts/api, which must not depend on a transport
+    "hosts/server": 39.5,  # serves the table in hosts/operations, which must not depend on a transport
     "hosts/adapters": 39.8,  # see `adapters_use_the_public_api`
     "quorate": 40,
     "chaos": 43,
@@ -121,7 +121,7 @@ def adapters_use_the_public_api(source: Source) -> list[Finding]:
 
 
 def _our_modules(source: Source) -> list[Import]:
-    """Imports of our own code; `from quorate.core import codec` is read as `quorate.core.codec`."""
+    """Imports of our own code; `from quorate.core import codec` is read as `quorate.core.values.codec`."""
     found: list[Import] = []
     for wanted in source.imports:
         if wanted.module in ("quorate", "quorate.core") and wanted.names:
@@ -150,7 +150,7 @@ IMPURE = {
     "random": "take a random.Random that was seeded outside",
     "secrets": "take the bytes as an argument",
     "uuid": "take the id as an argument",
-    "aiohttp": "hosts/admin owns it",
+    "aiohttp": "hosts/server owns it",
 }
 
 _CALLERS = "futures, deadlines and cancellation of callers"
@@ -158,20 +158,20 @@ _SOCKETS = "connections"
 _DISK = "files, LMDB and the commit thread"
 SHELLS: dict[str, str] = {
     "core/group/crash_suspect_lock.py": "its callers wait on the event loop",
-    "core/clock.py": "the one place that reads the clocks and seeds a generator",
-    "core/platform.py": "what differs between operating systems",
-    "core/tasks.py": "futures that outlive a cancelled caller",
-    "core/fence.py": "writes and releases wait for each other, also across threads",
-    "core/timeouts.py": "cancels a block at its deadline",
-    "core/time_slicing.py": "yields to the event loop",
+    "core/system/clock.py": "the one place that reads the clocks and seeds a generator",
+    "core/system/platform.py": "what differs between operating systems",
+    "core/system/tasks.py": "futures that outlive a cancelled caller",
+    "core/system/fence.py": "writes and releases wait for each other, also across threads",
+    "core/system/timeouts.py": "cancels a block at its deadline",
+    "core/system/time_slicing.py": "yields to the event loop",
     "core/group/batching.py": _CALLERS,
     "core/group/fingerprints.py": "numbers the attempts of each event loop",
     "core/group/task_set.py": "creates and cancels background tasks",
     "core/group/command_versions.py": "waits for the switch that an operator has asked for",
-    "core/forks.py": "descriptors, and the epoll of the loop",
-    "core/codec.py": "names uuid.UUID among the values it carries",
-    "core/background_calls.py": "waits before it sends a refused call again",
-    "core/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
+    "core/system/forks.py": "descriptors, and the epoll of the loop",
+    "core/values/codec.py": "names uuid.UUID among the values it carries",
+    "core/calls/background_calls.py": "waits before it sends a refused call again",
+    "core/calls/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
     "chaos/virtual/seeds.py": "runs seeds on all cores and times them",
     "chaos/virtual/stdlib_patches.py": "redirects the clocks and randomness of programs under test",
     "chaos/virtual/agents/actors.py": "agents of users, who may sleep in their turns",
@@ -205,9 +205,9 @@ SHELLS: dict[str, str] = {
         for name in ("barriers", "mirror", "name_keeper", "guard_and_barrier_rows", "id_sequences")
     },
     "core/group/history_reader.py": _CALLERS,
-    "core/group/shared_updates.py": _CALLERS,
+    "core/coordination/shared_updates.py": _CALLERS,
     **{
-        f"core/group/guards/{name}.py": _CALLERS
+        f"core/coordination/guards/{name}.py": _CALLERS
         for name in ("breaker", "circuit", "guard_state", "guards", "limit", "local_quota")
     },
     "consistency/strong_plane.py": _CALLERS,
@@ -245,16 +245,19 @@ SHELLS: dict[str, str] = {
 """Modules under `PURE` must be pure, unless they are listed here with a reason."""
 
 DECIDERS: tuple[str, ...] = (
-    *(f"hosts/admin/{name}.py" for name in ("json_values", "problems", "openapi")),
-    *(f"hosts/api/{name}.py" for name in ("fields", "operation", "pagination", "schemas", "table")),
+    *(f"hosts/server/{name}.py" for name in ("json_values", "problems", "openapi")),
+    *(
+        f"hosts/operations/{name}.py"
+        for name in ("fields", "operation", "pagination", "schemas", "table")
+    ),
     *(f"hosts/cli/{name}.py" for name in ("parser", "api_urls")),
-    *(f"hosts/api/formatting/{name}.py" for name in ("tables", "store_tables")),
+    *(f"hosts/operations/formatting/{name}.py" for name in ("tables", "store_tables")),
     *(f"chaos/demo/{name}.py" for name in ("write_ledger", "level_checker", "agent_checker")),
     "chaos/process/json_lines.py",
-    "hosts/health/diagnosis.py",
+    "hosts/api/health.py",
     "hosts/settings/config.py",
-    "hosts/partition/view.py",
-    "hosts/partition/reconciliation.py",
+    "hosts/api/partition_view.py",
+    "hosts/node/partition/reconciliation.py",
     "hosts/agents/ownership/stop_reasons.py",
     *(f"hosts/agents/reminders/{name}.py" for name in ("due_times", "retries", "due_queue")),
     *(
@@ -327,14 +330,18 @@ HOMES: dict[str, tuple[str, ...]] = {
     "lmdb": ("core/storage/", "bench/", "tests/core/storage/"),
     **dict.fromkeys(
         ("fcntl", "resource", "ctypes"),
-        ("core/platform.py", "chaos/", "bench/", "examples/", "tests/"),
+        ("core/system/platform.py", "chaos/", "bench/", "examples/", "tests/"),
     ),
-    "cbor2": ("core/codec.py", "tests/core/test_codec.py", "tests/core/test_value_checks.py"),
-    "msgspec": ("core/typed/", "hosts/api/", "tests/hosts/api/"),
+    "cbor2": (
+        "core/values/codec.py",
+        "tests/core/values/test_codec.py",
+        "tests/core/values/test_value_checks.py",
+    ),
+    "msgspec": ("core/values/typed/", "hosts/operations/", "tests/hosts/operations/"),
     "aiohttp": (
-        *("hosts/admin/", "chaos/live/toxiproxy/", "chaos/report/", "bench/peers/"),
+        *("hosts/server/", "chaos/live/toxiproxy/", "chaos/report/", "bench/peers/"),
         *(
-            "tests/hosts/admin/",
+            "tests/hosts/server/",
             "tests/hosts/cli/",
             "tests/live/",
             "tests/chaos/report/",
@@ -343,9 +350,9 @@ HOMES: dict[str, tuple[str, ...]] = {
         *("hosts/client/dial.py", "tests/hosts/client/"),
     ),
     "pydantic_ai": ("hosts/ai/", "tests/"),
-    "opentelemetry": ("core/otel.py", "tests/"),
+    "opentelemetry": ("core/telemetry/otel.py", "tests/"),
     "matplotlib": ("bench/plots/",),
-    "prometheus_client": ("hosts/admin/", "tests/"),
+    "prometheus_client": ("hosts/server/", "tests/"),
     "psutil": ("hosts/agents/placement/", "bench/", "tests/"),
     "rich": ("hosts/cli/", "chaos/demo/", "bench/", "chaos/"),
     "uvloop": ("hosts/", "bench/", "tests/"),
@@ -455,7 +462,7 @@ def self_keeps_its_type(source: Source) -> list[Finding]:
 
 
 TASK_CREATORS = (
-    *("core/tasks.py", "hosts/agents/runs/replay/", "hosts/agents/runs/executor.py"),
+    *("core/system/tasks.py", "hosts/runs/replay/", "hosts/runs/executor.py"),
     *("hosts/user_code/call_user_code.py", "hosts/testing/"),
     "hosts/adapters/celery/",  # it has a loop of its own
 )

@@ -14,13 +14,13 @@ from quorate.consistency.cache.cache import Cache
 from quorate.consistency.events.log import EventLog
 from quorate.consistency.store import crdt_handles
 from quorate.consistency.store.store import Store
-from quorate.core.group.elections import Election, Leadership
-from quorate.core.group.kv import KV
-from quorate.core.group.leases import Lease, Leases
-from quorate.core.group.name_registry import Registry
-from quorate.hosts.agents.api.agents import Agents
-from quorate.hosts.host import Host
-from quorate.hosts.membership.members import Members
+from quorate.core.coordination.elections import Election, Leadership
+from quorate.core.coordination.kv import KV
+from quorate.core.coordination.leases import Lease, Leases
+from quorate.core.coordination.name_registry import Registry
+from quorate.hosts.api.agents import Agents
+from quorate.hosts.node.host import Host
+from quorate.hosts.node.membership.members import Members
 
 PARTS: tuple[type, ...] = (
     *(KV, Registry, Leases, Lease, Election, Leadership, Agents, Members, Host),

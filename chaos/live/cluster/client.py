@@ -17,7 +17,7 @@ from typing import Any, Self
 from quorate.chaos.live.cluster.fenced_resource import Resource
 from quorate.consistency.check.history import Event, Key, Recorder
 from quorate.core.errors import QuorateError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 ERROR_PAUSE_S = 0.2
 

@@ -20,7 +20,7 @@ from quorate.chaos.live.cluster.relay import RelayLinks
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.chaos.process.child import COMMAND_S, Child, python_command
 from quorate.chaos.process.errors import ChildFailed, LabError
-from quorate.core.tasks import run_to_completion
+from quorate.core.system.tasks import run_to_completion
 from quorate.core.wire.port_allocator import free_ports
 
 OnEvent = Callable[[str, dict[str, Any]], None]

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from quorate.core.errors import OutcomeUnknown, Refused, Unavailable
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
 
 LINE_BYTES_MAX = 1 << 16
 ANSWER_S = 2.0

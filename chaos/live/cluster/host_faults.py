@@ -1,6 +1,6 @@
 """In-process faults of a host's disk, clock, Raft group and agents. Runs in the worker.
 
-Each command injects one fault through the host's API or `quorate.hosts.runtime.dependencies`. The
+Each command injects one fault through the host's API or `quorate.hosts.node.runtime.dependencies`. The
 reply counts what was done, so that a fault without effect is noticed. `counters` only reads
 counters, and `heal` undoes lasting faults.
 
@@ -16,11 +16,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, Literal, cast
 
-from quorate.core.clock import SystemClock
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.storage.faults import SwitchedFaults
-from quorate.hosts.host import Host
-from quorate.hosts.runtime.dependencies import HostDependencies
+from quorate.core.system.clock import SystemClock
+from quorate.hosts.node.host import Host
+from quorate.hosts.node.runtime.dependencies import HostDependencies
 
 Order = Mapping[str, Any]
 Answer = dict[str, Any]

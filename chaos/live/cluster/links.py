@@ -16,7 +16,7 @@ from typing import Final, Literal
 from quorate.chaos.live.toxiproxy.api import Proxy, Toxic, ToxiproxyError, ToxiproxyHung
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
-from quorate.core.tasks import shield
+from quorate.core.system.tasks import shield
 
 Pair = tuple[str, str]
 """(sender, receiver). The sender opens the connection."""

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 
 from quorate.chaos.live.cluster.links import Condition, Links, Pair
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait
 
 READ_BYTES = 64 * 1024
 DELAYED_CHUNKS_MAX = 1024

@@ -33,9 +33,9 @@ from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import Event
 from quorate.consistency.check.jsonl import dump
 from quorate.core.errors import QuorateError
-from quorate.core.tasks import cancel_and_wait
-from quorate.hosts.cli.loop import run as run_loop
-from quorate.hosts.host import Host
+from quorate.core.system.tasks import cancel_and_wait
+from quorate.hosts.node.host import Host
+from quorate.hosts.settings.loop import run as run_loop
 
 STATUS_S = 0.2
 STATUS_FIELDS = ("role", "leader", "term", "commit_index", "applied_index", "last_index")

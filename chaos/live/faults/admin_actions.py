@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.chaos.live.faults.fault import ActiveFault, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
-from quorate.core.tasks import shield
+from quorate.core.system.tasks import shield
 
 EVERY_S = 0.5
 SETTLE_S = 3.0

@@ -16,7 +16,7 @@ from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
 from quorate.chaos.live.faults import partitions
 from quorate.chaos.live.faults.fault import ActiveFault, Counters, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
-from quorate.core.tasks import shield
+from quorate.core.system.tasks import shield
 
 SETTLE_S = 0.1
 """The time for bytes in flight to arrive after a link is cut."""

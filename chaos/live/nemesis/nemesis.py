@@ -22,7 +22,7 @@ from quorate.chaos.live.faults.catalogue import fault_of
 from quorate.chaos.live.faults.fault import Fault, FaultContext, FaultEffect
 from quorate.chaos.live.nemesis.schedule import FaultTiming, Plan, check_plan
 from quorate.chaos.process.errors import LabError
-from quorate.core.tasks import run_to_completion
+from quorate.core.system.tasks import run_to_completion
 
 OnFault = Callable[[dict[str, Any]], object]
 LEAST_HOLD_S = 2.5

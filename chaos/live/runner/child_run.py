@@ -16,8 +16,8 @@ from quorate.chaos.live.runner.progress import Echo
 from quorate.chaos.live.runner.runner import Run
 from quorate.chaos.live.runner.suite import Outcome
 from quorate.core.errors import QuorateError
-from quorate.core.tasks import shield
-from quorate.hosts.cli.loop import run as run_loop
+from quorate.core.system.tasks import shield
+from quorate.hosts.settings.loop import run as run_loop
 
 LINE_BYTES_MAX = 1 << 20
 PIPE = asyncio.subprocess.PIPE

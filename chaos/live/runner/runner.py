@@ -34,7 +34,7 @@ from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
 from quorate.core.errors import QuorateError, UsageError
-from quorate.core.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait
 from quorate.hosts.settings.config import make_settings
 
 READY_S = 120.0

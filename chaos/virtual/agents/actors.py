@@ -11,9 +11,9 @@ from quorate.chaos.virtual.agents.fenced_register import OutsideRegister
 from quorate.chaos.virtual.agents.history import ActivationStart, FencedOp, Record, TurnRow
 from quorate.chaos.virtual.agents.mix import Mix
 from quorate.chaos.virtual.time import EventQueue, Incarnation
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.hooks import shared
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.agents.model.hooks import shared
+from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.api.agent import Agent
 
 LOG = "log"
 """The key of the list to which every strong write appends."""

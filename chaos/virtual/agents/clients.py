@@ -18,7 +18,7 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import AgentError, AgentNotFound, QuorateError, UsageError
 from quorate.core.machine.commands import Policy
-from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.api.agents import Agents
 
 DEADLINE_S = 1.5
 STOP_REASON = "stopped by call"

@@ -12,7 +12,7 @@ from typing import Any
 
 from quorate.chaos.virtual.agents.history import Effect, Record, TurnRow
 from quorate.chaos.virtual.time import EventQueue, Incarnation
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
 
 HOP_S = (0.0005, 0.004)
 LATE_PROBABILITY = 0.05

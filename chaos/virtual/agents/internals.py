@@ -11,7 +11,7 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.core.errors import QuorateError
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.directory.host_lease import HostLease
-from quorate.hosts.agents.engine import AgentEngine
+from quorate.hosts.node.engine.engine import AgentEngine
 
 
 def engine_of(machine: Machine) -> AgentEngine:

@@ -17,7 +17,7 @@ from quorate.chaos.virtual.agents.internals import lease_of
 from quorate.chaos.virtual.invariants import check_activations
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
-from quorate.hosts.model import envelope as wire
+from quorate.hosts.agents.model import envelope as wire
 
 ENDING_S = 0.2
 """How long after its deadline a call may end."""

@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorate.chaos.virtual.agents.actors import LOG
-from quorate.core import codec
 from quorate.core.machine import ops, results
 from quorate.core.machine.commands import decode_batch
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
+from quorate.core.values import codec
 
 Applied = list[tuple[int, int, Any]]
 """(session, sequence, result) of each command of an entry."""

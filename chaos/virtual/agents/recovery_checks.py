@@ -15,7 +15,7 @@ from quorate.chaos.virtual.agents.internals import in_memory, lease_of
 from quorate.chaos.virtual.agents.observers import Observer
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
-from quorate.hosts.model.lifecycle import Status
+from quorate.hosts.agents.model.lifecycle import Status
 
 STEP_S = 8.0
 """The time limit of each step."""

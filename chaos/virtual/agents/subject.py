@@ -23,7 +23,7 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
-from quorate.hosts.datadir.folder import DataFolder
+from quorate.hosts.node.datadir.folder import DataFolder
 
 
 class AgentsSubject(Subject):

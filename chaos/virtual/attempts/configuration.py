@@ -11,7 +11,7 @@ from quorate.chaos.virtual.attempts.history import BEHAVIOURS, WORK_KINDS
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.nemesis import FaultSpec, plan
 from quorate.chaos.virtual.options import Options
-from quorate.core.retry import Retry
+from quorate.core.calls.retry import Retry
 
 ATTEMPTS = "attempts"
 STRETCH = 4

@@ -15,7 +15,7 @@ from quorate.core.errors import LockLost, QuorateError
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.write_batch import STORE_PREFIX, TOPICS
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from quorate.hosts.topics import rows
 
 NAME = "fenced"

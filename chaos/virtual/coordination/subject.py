@@ -17,9 +17,9 @@ from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
+from quorate.core.coordination.locks import Lock
 from quorate.core.errors import Held, LeaseExpired, LockLost, Unavailable
-from quorate.core.group.locks import Lock
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 PROGRAMS = 2
 """The number of clients per host."""

@@ -19,7 +19,7 @@ from quorate.chaos.virtual.disasters.workload import (
     account,
     jobs,
 )
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 
 def compare(ledger: Ledger, feature: str, found: Collection[str], host: str) -> Iterator[str]:

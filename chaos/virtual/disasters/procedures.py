@@ -19,8 +19,8 @@ from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
 from quorate.chaos.virtual.time import EPOCH_S
 from quorate.core.errors import QuorateError
 from quorate.core.raft.journal import TABLES, Journal
-from quorate.hosts.backup.restore import NO_LOOP
-from quorate.hosts.host import Host
+from quorate.hosts.node.backup.restore import NO_LOOP
+from quorate.hosts.node.host import Host
 
 T = TypeVar("T")
 Steps = Iterator[str]

@@ -28,7 +28,7 @@ from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import QuorateError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 Disaster = Callable[[Procedures], Steps]
 

@@ -11,14 +11,14 @@ from typing import Any, Final
 from quorate.chaos.virtual.disasters.ledger import Ledger, Position, Write
 from quorate.consistency.ring.placement import Placement, Ring, partition_of, point
 from quorate.consistency.store.session import Session
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import QuorateError
-from quorate.core.retry import Retry
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.agents.runs.steps import sleep, step
-from quorate.hosts.host import Host
-from quorate.hosts.model.durable import durable
-from quorate.hosts.model.topic_messages import Message, on
+from quorate.hosts.agents.model.durable import durable
+from quorate.hosts.agents.model.topic_messages import Message, on
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.node.host import Host
 from quorate.hosts.queues.queue import Queue
+from quorate.hosts.runs.steps import sleep, step
 
 CALL_S: Final = 1.5
 STORES: Final = {"one": 1, "two": 2, "three": 3, "five": 5}

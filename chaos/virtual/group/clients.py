@@ -14,9 +14,9 @@ from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from quorate.chaos.virtual.group.history import History, Kind, Op
-from quorate.core import codec
+from quorate.core.coordination.kv import Receipt
 from quorate.core.errors import QuorateError, Refused, UsageError
-from quorate.core.group.kv import Receipt
+from quorate.core.values import codec
 
 if TYPE_CHECKING:
     from quorate.chaos.virtual.machine import Machine

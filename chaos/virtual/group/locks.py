@@ -15,9 +15,9 @@ import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from quorate.core.coordination import holders
+from quorate.core.coordination.locks import Lock
 from quorate.core.errors import QuorateError
-from quorate.core.group import holders
-from quorate.core.group.locks import Lock
 
 if TYPE_CHECKING:
     from quorate.chaos.virtual.machine import Machine

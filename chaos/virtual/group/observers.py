@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 from quorate.chaos.virtual.group.history import History
 from quorate.chaos.virtual.group.invariants import RaftInvariants
 from quorate.chaos.virtual.links import VirtualLinks
-from quorate.core import codec
 from quorate.core.machine import ops
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.journal import Journal
+from quorate.core.values import codec
 from quorate.core.wire.mesh_interface import Links
-from quorate.hosts import host
-from quorate.hosts.runtime import runtime
+from quorate.hosts.node import host
+from quorate.hosts.node.runtime import runtime
 
 if TYPE_CHECKING:
     from quorate.chaos.patches import Change

@@ -18,8 +18,8 @@ from quorate.chaos.virtual.group.locks import LockClients
 from quorate.chaos.virtual.group.observers import telling
 from quorate.chaos.virtual.membership import CHANGES
 from quorate.chaos.virtual.subject import Subject
-from quorate.core import codec
-from quorate.hosts.runtime import wiring
+from quorate.core.values import codec
+from quorate.hosts.node.runtime import wiring
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.history import History
 from quorate.consistency.check.verdict import Verdict
 from quorate.consistency.store.levels import bounded
-from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.api.agent import Agent
 
 LEVELS: Final = ("strong", "session", "eventual")
 READ_LEVELS: Final = ("local", "session", bounded(ms=500), "latest")

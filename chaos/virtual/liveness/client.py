@@ -9,7 +9,7 @@ from typing import Any
 
 import quorate
 from quorate.chaos.virtual.liveness.configuration import LARGE_VALUE_BYTES
-from quorate.core.group.locks import Lock
+from quorate.core.coordination.locks import Lock
 
 LONG_WORK_S = 3600.0
 """The length of a step and a job that are in progress throughout the run."""

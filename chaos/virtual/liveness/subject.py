@@ -25,7 +25,7 @@ from quorate.chaos.virtual.network import SILENCE_S
 from quorate.chaos.virtual.options import Options
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
-from quorate.hosts.model.crashes import CrashRecord
+from quorate.hosts.agents.model.crashes import CrashRecord
 from quorate.hosts.settings.config import Settings
 
 ROUND_S = 1.0

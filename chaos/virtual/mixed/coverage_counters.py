@@ -15,7 +15,7 @@ from quorate.consistency.ring.rebalancer import Rebalancer
 from quorate.consistency.store.rpc import StoreRpc
 from quorate.core.errors import Overloaded
 from quorate.core.group.proposer import Proposer
-from quorate.hosts.runtime.runtime import Runtime
+from quorate.hosts.node.runtime.runtime import Runtime
 
 
 def probes(world: World) -> tuple[Change, ...]:

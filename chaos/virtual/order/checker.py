@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.chaos.virtual.world import World
-from quorate.hosts.model.turn import Turn
+from quorate.hosts.agents.model.turn import Turn
 
 QUEUED: Final = ("at_least_once", "exactly_once")
 """The kinds that wait in the memory of the sender's host until they are acknowledged."""

@@ -11,8 +11,8 @@ from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.tell_queues import PendingTell, TellQueues
+from quorate.hosts.agents.model.message import Message
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
-from quorate.hosts.model.message import Message
 
 
 def probes(checker: OrderChecker) -> tuple[Change, ...]:

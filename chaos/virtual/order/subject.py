@@ -17,7 +17,7 @@ from quorate.chaos.virtual.order.excuses import probes
 from quorate.chaos.virtual.order.workload import LOG, PREFIX, SENDER, SLOW_LOG, Party, Senders
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
-from quorate.core.tasks import retrieve_error
+from quorate.core.system.tasks import retrieve_error
 
 ORDER: Final = "order"
 ROUND_PROBABILITY: Final = {"routine": 0.04, "agents": 0.1, ORDER: 0.5}

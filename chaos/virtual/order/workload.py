@@ -10,8 +10,8 @@ from typing import Any, ClassVar, Final
 
 from quorate import Agent, Host, QuorateError
 from quorate.chaos.virtual.order.checker import QUEUED, STORED, UNSTORED, OrderChecker, Sent
-from quorate.core.tasks import retrieve_error
-from quorate.hosts.model.turn import current_turn
+from quorate.core.system.tasks import retrieve_error
+from quorate.hosts.agents.model.turn import current_turn
 
 PREFIX: Final = "order-"
 LOG: Final = "order-log"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from quorate.chaos.virtual.overload.configuration import Scenario
-from quorate.core.admission import SUSTAINED_S
+from quorate.core.calls.admission import SUSTAINED_S
 from quorate.core.errors import NotCommitted, Overloaded, QuorateError
 from quorate.hosts.settings.config import Settings
 

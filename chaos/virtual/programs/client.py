@@ -16,7 +16,7 @@ from quorate.chaos.virtual.programs.history import LATE, Ending, History, Wait
 from quorate.chaos.virtual.programs.interpreter import DRAIN_S, END, Runner
 from quorate.chaos.virtual.programs.syntax import ALWAYS, Sender
 from quorate.core.errors import QuorateError, Refused, StepsChanged
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 T = TypeVar("T")
 ENDED = ("done", "failed", "cancelled")

@@ -30,7 +30,7 @@ from quorate.chaos.virtual.programs.syntax import (
     walk,
 )
 from quorate.core.errors import Unavailable
-from quorate.hosts.agents.runs.steps import current_run
+from quorate.hosts.runs.steps import current_run
 
 END = "end"
 """The message that tells the body that no other message follows."""

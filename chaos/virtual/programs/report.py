@@ -10,10 +10,10 @@ from quorate.chaos.virtual.programs.checker import PROMISES
 from quorate.chaos.virtual.programs.faults import Fault
 from quorate.chaos.virtual.programs.history import History, Violation
 from quorate.chaos.virtual.programs.printer import listing
-from quorate.core import codec
 from quorate.core.errors import QuorateError
-from quorate.hosts.agents.runs.rows import RUNS, read_run
-from quorate.hosts.agents.runs.run import steps_of
+from quorate.core.values import codec
+from quorate.hosts.runs.rows import RUNS, read_run
+from quorate.hosts.runs.run import steps_of
 
 TIMELINE_LINES_MAX = 600
 VIOLATIONS_MAX = 8

@@ -34,7 +34,7 @@ from quorate.chaos.virtual.programs.set_order import seeded_set_order
 from quorate.chaos.virtual.time import MachineClock, Process
 from quorate.chaos.virtual.world import World
 from quorate.core.group.agent_commands import Bindings
-from quorate.hosts.agents.runs import execution, executor, local_runs, retention
+from quorate.hosts.runs import execution, executor, local_runs, retention
 
 BATCH = 50
 """The number of programs that share a cluster."""

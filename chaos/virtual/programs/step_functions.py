@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from quorate.chaos.virtual.programs.calls import make_call
 from quorate.chaos.virtual.programs.history import HISTORIES, Attempt, History
-from quorate.hosts.model.durable import request_id
+from quorate.hosts.agents.model.durable import request_id
 
 UNDO_S = 0.02
 Write = Callable[[str, str], Awaitable[None]]

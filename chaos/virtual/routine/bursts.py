@@ -6,10 +6,10 @@ import asyncio
 from typing import Any
 
 import quorate
-from quorate.hosts.admin.rpc.connection import CallHandler
+from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import pack, unpack
-from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.server.rpc.connection import CallHandler
 
 BURSTS = ("asks", "tells", "client's asks", "writes")
 SERVICES_S = (*[0.3] * 5, *[0.0] * 1200)

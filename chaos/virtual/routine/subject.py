@@ -27,7 +27,7 @@ from quorate.chaos.virtual.routine.workload import AGENTS, KINDS, SHOP, Applicat
 from quorate.chaos.virtual.subject import Subject
 from quorate.chaos.virtual.world import World
 from quorate.core.version import COMMAND_VERSION
-from quorate.hosts.agents.runs.retention import RETENTION_MIN_S
+from quorate.hosts.runs.retention import RETENTION_MIN_S
 
 ROUTINE = "routine"
 SECONDS = 70.0

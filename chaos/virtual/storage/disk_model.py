@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
-from quorate.core.clock import Scheduler
 from quorate.core.storage.sorted_table import SortedTable
+from quorate.core.system.clock import Scheduler
 
 Op = tuple[str, bytes, bytes | None, bool]
 """(table, key or start, value or stop, is a put)"""

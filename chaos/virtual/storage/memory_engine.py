@@ -20,7 +20,6 @@ from quorate.chaos.virtual.storage.disk_model import (
     apply_op,
     apply_op_to_dicts,
 )
-from quorate.core.clock import Scheduler
 from quorate.core.errors import (
     InvariantBroken,
     LimitExceeded,
@@ -31,6 +30,7 @@ from quorate.core.errors import (
 )
 from quorate.core.storage.engine import Done, Record, Writer, check_record, no_table
 from quorate.core.storage.sorted_table import SortedTable
+from quorate.core.system.clock import Scheduler
 
 
 class MemoryWriter(Writer):

@@ -14,8 +14,6 @@ from pathlib import Path
 from typing import Any, cast
 
 from quorate.chaos.virtual.storage.disk_model import DiskImage, DiskModel
-from quorate.core import codec
-from quorate.core.clock import Scheduler
 from quorate.core.errors import CorruptStorage, Overloaded, StorageFull, UsageError
 from quorate.core.storage.engine import Engine
 from quorate.core.storage.snapshots import (
@@ -27,6 +25,8 @@ from quorate.core.storage.snapshots import (
     manifest_of,
     surplus,
 )
+from quorate.core.system.clock import Scheduler
+from quorate.core.values import codec
 
 _COPY = Path("snapshot")
 

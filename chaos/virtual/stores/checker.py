@@ -24,7 +24,7 @@ from quorate.consistency.replica.states import RegisterEntry, RegisterState
 from quorate.consistency.store.merge_functions import Merger
 from quorate.consistency.store.visible_state import view_of
 from quorate.consistency.strong_plane import ABSENT
-from quorate.core import codec
+from quorate.core.values import codec
 
 TEXTS_MAX = 4
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import QuorateError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 SCRATCH = "scratch"
 

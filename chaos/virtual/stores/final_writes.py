@@ -17,8 +17,8 @@ from quorate.chaos.virtual.stores.host_calls import HostCalls
 from quorate.chaos.virtual.stores.invariants import Oracle
 from quorate.chaos.virtual.world import World
 from quorate.consistency.store.visible_state import View
-from quorate.core import codec
 from quorate.core.errors import QuorateError, Siblings, StorageFull
+from quorate.core.values import codec
 
 SCRATCH_KEYS = 2
 """Deleted by each host, to leave tombstones."""

@@ -16,9 +16,9 @@ from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.receipts import Receipt
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.store import Store
-from quorate.core import codec
 from quorate.core.errors import QuorateError, Refused, SessionLost, UsageError
-from quorate.hosts.host import Host
+from quorate.core.values import codec
+from quorate.hosts.node.host import Host
 
 Done = Callable[[Call, bytes | None], object]
 

@@ -26,8 +26,8 @@ from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import state_of
 from quorate.consistency.ring.placement import Ring
-from quorate.core import codec
 from quorate.core.machine.write_batch import STORE_PREFIX
+from quorate.core.values import codec
 
 
 @dataclass(slots=True)

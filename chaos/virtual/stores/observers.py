@@ -18,13 +18,13 @@ from quorate.consistency.replica.replica import StoreReplica, Update
 from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.ring.placement import Ring
 from quorate.consistency.store.context import StoreContext
-from quorate.core import codec
 from quorate.core.machine.results import is_failed
 from quorate.core.machine.timestamped_records import TimestampedRecords
-from quorate.hosts.host import Host
-from quorate.hosts.membership.members import Members
-from quorate.hosts.stores import components
-from quorate.hosts.stores.stores import Stores
+from quorate.core.values import codec
+from quorate.hosts.node.host import Host
+from quorate.hosts.node.membership.members import Members
+from quorate.hosts.node.stores import components
+from quorate.hosts.node.stores.stores import Stores
 
 
 def witnesses(watch: Oracle) -> tuple[Change, ...]:

@@ -20,7 +20,7 @@ from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.ring.context import RebalancerConfig
 from quorate.consistency.ring.coordinator import CoordinatorConfig
 from quorate.consistency.store.levels import OnPartition
-from quorate.hosts.stores import components, stores
+from quorate.hosts.node.stores import components, stores
 
 Resolver = Literal["lww", "siblings", "merge"]
 CACHED_KEYS = 6

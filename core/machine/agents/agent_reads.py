@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from quorate.core import codec
 from quorate.core.machine.agents.agent_rows import (
     DOWN,
     REMINDER,
@@ -16,6 +15,7 @@ from quorate.core.machine.agents.agent_rows import (
 from quorate.core.machine.limits import READ_RECORDS
 from quorate.core.machine.records import AgentDown, AgentRecord, Reminder
 from quorate.core.machine.write_batch import AgentChange, WriteBatch
+from quorate.core.values import codec
 
 
 class AgentReads:

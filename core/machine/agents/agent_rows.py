@@ -12,12 +12,12 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
-from quorate.core import codec
 from quorate.core.machine.limits import AGENT_FENCES_KEPT, AGENT_ROWS_MAX
 from quorate.core.machine.name_index import NameIndex
 from quorate.core.machine.records import AgentRecord, Reminder
 from quorate.core.machine.store import AGENT_ROWS, AGENTS
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 CHILD: Final = b"c"
 """An owned agent: name -> life."""

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.machine.agents.agent_checks import check_writes
 from quorate.core.machine.agents.agent_rows import DOWN, REMINDER, AgentRows, number
@@ -31,6 +30,7 @@ from quorate.core.machine.results import (
 )
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.core.machine.write_batch import AGENT_MESSAGES, WriteBatch
+from quorate.core.values import codec
 
 REPORTED_WRITES_MAX: Final = 127
 """A result has at most 255 items. A larger commit reports its first version and highest stamp."""

@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine import lease_attachments
 from quorate.core.machine.agents.agent_rows import (
     CHILD,
@@ -29,6 +28,7 @@ from quorate.core.machine.results import (
     failed,
 )
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 # --------------------------------------------------------------------------------------------------
 # Tracks the owners of agents. An owner is `agent:<name>` or `lease:<id>`.

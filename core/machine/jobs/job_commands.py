@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Unsupported, UsageError
 from quorate.core.machine import limits, ops
 from quorate.core.machine.argument_checks import integer, octets, text
 from quorate.core.machine.jobs.job_rows import PRIORITIES, RESULTS, STATUSES
 from quorate.core.machine.jobs.stage_names import LIST_BYTES_MAX, PREFIX
-from quorate.core.value_checks import fits
+from quorate.core.values import codec
+from quorate.core.values.value_checks import fits
 
 # --------------------------------------------------------------------------------------------------
 # Builds the commands for job queues. `jobs.py` applies them.

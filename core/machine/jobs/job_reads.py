@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.job_commands import Cursor
 from quorate.core.machine.jobs.job_rows import (
@@ -19,6 +18,7 @@ from quorate.core.machine.jobs.queue import NO_KEY, ResultBatch, Waiter
 from quorate.core.machine.jobs.stage_names import names_of
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.store import JOBS, Store, prefix_stop
+from quorate.core.values import codec
 
 INDEXED_JOBS_MAX: Final = 4096
 """The most jobs, and rows of one index, that `indexed_ids` reads."""

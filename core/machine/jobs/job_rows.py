@@ -14,9 +14,9 @@ from collections.abc import Container, Sequence
 from struct import Struct
 from typing import Any, Final, Literal, NamedTuple
 
-from quorate.core import codec
-from quorate.core.retry import backoff_s
-from quorate.core.tuples import maker
+from quorate.core.calls.retry import backoff_s
+from quorate.core.structures.tuples import maker
+from quorate.core.values import codec
 
 # --------------------------------------------------------------------------------------------------
 # Defines the state of a job and the options of a queue, and how a job's state changes.

@@ -18,7 +18,6 @@ from itertools import repeat
 from operator import itemgetter
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine import ops, results
 from quorate.core.machine.commands import (
     FINISH_JOB_VERSION,
@@ -58,6 +57,7 @@ from quorate.core.machine.limits import JOBS_SWEPT_MAX
 from quorate.core.machine.results import Result, failure_code
 from quorate.core.machine.store import JOBS
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 Handler = Callable[[list[Any]], Result]
 

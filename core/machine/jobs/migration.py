@@ -10,13 +10,13 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from quorate.core import codec
 from quorate.core.machine import limits
 from quorate.core.machine.argument_checks import integer, text
 from quorate.core.machine.jobs import job_commands, job_rows
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 QUEUES: Final = "quorate.queues"
 JOBS: Final = "quorate.jobs"

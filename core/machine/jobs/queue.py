@@ -19,12 +19,12 @@ from hashlib import blake2b
 from math import log2
 from typing import Any, Final, NamedTuple
 
-from quorate.core import codec
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import Index, IndexRange
 from quorate.core.machine.jobs.job_rows import PRIORITIES, JobRow, QueueRules
 from quorate.core.machine.limits import JOB_WAITERS_MAX
 from quorate.core.machine.store import JOBS, Store
+from quorate.core.values import codec
 
 NORMAL_EVERY: Final = 8
 LOW_EVERY: Final = 31

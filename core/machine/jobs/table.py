@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from quorate.core import codec
 from quorate.core.machine.commands import FAILED_VERSION, FIRST_ATTEMPT_VERSION, KEY_ORDER_VERSION
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.index import Index, IndexRange
@@ -30,6 +29,7 @@ from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import JOB_QUEUE_IDLE_MS, JOB_TAKERS_BARRED_MAX, SCAN_PAGE_RECORDS
 from quorate.core.machine.store import JOBS, Store, prefix_stop
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 CACHED_STATES_MAX: Final = 16_384
 """The number of queues and keys in memory. The cache is cleared when it is full."""

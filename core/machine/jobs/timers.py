@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.machine import limits
 from quorate.core.machine.jobs import job_rows
 from quorate.core.machine.jobs.table import JobTable
 from quorate.core.machine.results import Result
 from quorate.core.machine.write_batch import WriteBatch
+from quorate.core.values import codec
 
 
 class DueJobs:

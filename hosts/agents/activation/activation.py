@@ -15,7 +15,6 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from quorate.core.codec import Malformed
 from quorate.core.errors import (
     Cancelled,
     CircularAsk,
@@ -27,7 +26,8 @@ from quorate.core.errors import (
     StartFailed,
     Timeout,
 )
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
+from quorate.core.values.codec import Malformed
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.activation.failed_turns import label_error
 from quorate.hosts.agents.activation.handled_tells import HandledTells
@@ -35,11 +35,11 @@ from quorate.hosts.agents.activation.mailbox import Mailbox, MailboxHost
 from quorate.hosts.agents.activation.outbox import Outbox
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
 from quorate.hosts.agents.activation.thread_pools import Pools
-from quorate.hosts.model.classes import AgentClass, Method
-from quorate.hosts.model.fence import Fence
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.lifecycle import (
+from quorate.hosts.agents.model.classes import AgentClass, Method
+from quorate.hosts.agents.model.fence import Fence
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.hooks import AgentHooks
+from quorate.hosts.agents.model.lifecycle import (
     BINDING,
     NEXT_MOVE_PHASES,
     NO_MOVE,
@@ -49,18 +49,18 @@ from quorate.hosts.model.lifecycle import (
     Status,
     next_status,
 )
-from quorate.hosts.model.message import DEGRADED, Message, Sender, Work
-from quorate.hosts.model.repeated_attempts import idempotent_attempt
-from quorate.hosts.model.start_spec import Spec, meta_of
-from quorate.hosts.model.turn import COMMITTED, COMMITTING, Turn, current_turn
+from quorate.hosts.agents.model.message import DEGRADED, Message, Sender, Work
+from quorate.hosts.agents.model.repeated_attempts import idempotent_attempt
+from quorate.hosts.agents.model.start_spec import Spec, meta_of
+from quorate.hosts.agents.model.turn import COMMITTED, COMMITTING, Turn, current_turn
 from quorate.hosts.user_code.failures import text_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.crashes import Crashes
     from quorate.hosts.agents.directory.host_lease import HostLease
+    from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
     from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.model.activation_protocol import ActivationProtocol
 
 WAIT_S: Final = 5.0
 COMMIT_TIMEOUT_S: Final = 5.0

@@ -16,9 +16,8 @@ from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.acting_instance import acting_instance
-from quorate.core.admission import LineStatistics
-from quorate.core.clock import SystemClock
+from quorate.core.calls.acting_instance import acting_instance
+from quorate.core.calls.admission import LineStatistics
 from quorate.core.errors import (
     AgentNotFound,
     Fenced,
@@ -29,9 +28,10 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.tasks import end_tasks, resolve, start_task
-from quorate.core.time_slicing import in_slices
-from quorate.core.timeouts import time_limit
+from quorate.core.system.clock import SystemClock
+from quorate.core.system.tasks import end_tasks, resolve, start_task
+from quorate.core.system.time_slicing import in_slices
+from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
@@ -40,19 +40,19 @@ from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.activation.thread_pools import Pools
 from quorate.hosts.agents.activation.turn_runner import start_shared
 from quorate.hosts.agents.activation.yielding import TurnGate
-from quorate.hosts.model.failed_agents import (
+from quorate.hosts.agents.model.failed_agents import (
     REMEDY,
     TRIAL_WAIT_S,
     end_pause,
     last_pause,
     still_failed,
 )
-from quorate.hosts.model.failed_starts import reason_of
-from quorate.hosts.model.lifecycle import LifecycleEvent, Status
-from quorate.hosts.model.log_context import belong_to
-from quorate.hosts.model.message import Message, Work
-from quorate.hosts.model.names import home_of
-from quorate.hosts.model.start_spec import spec_of
+from quorate.hosts.agents.model.failed_starts import reason_of
+from quorate.hosts.agents.model.lifecycle import LifecycleEvent, Status
+from quorate.hosts.agents.model.log_context import belong_to
+from quorate.hosts.agents.model.message import Message, Work
+from quorate.hosts.agents.model.names import home_of
+from quorate.hosts.agents.model.start_spec import spec_of
 from quorate.hosts.user_code.call_user_code import call_in_task
 from quorate.hosts.user_code.failures import as_agent_error
 
@@ -61,9 +61,9 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.directory.directory import Change, Directory
     from quorate.hosts.agents.directory.host_lease import HostLease
+    from quorate.hosts.agents.model.classes import Classes
+    from quorate.hosts.agents.model.context import AgentContext
     from quorate.hosts.agents.state.states import AgentStates
-    from quorate.hosts.model.classes import Classes
-    from quorate.hosts.model.context import AgentContext
 
 ON_STOP_TIMEOUT_S: Final = 5.0
 ENDING_S: Final = 2.0

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from quorate.core.clock import NO_TIMER
+from quorate.core.system.clock import NO_TIMER
 
 T = TypeVar("T")
 

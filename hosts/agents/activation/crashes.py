@@ -27,8 +27,7 @@ from quorate.core.errors import (
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.hosts.agents.activation.crash_isolation import Isolation
-from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
-from quorate.hosts.model.crashes import (
+from quorate.hosts.agents.model.crashes import (
     CRASHES,
     GIVEN_UP,
     CrashRecord,
@@ -38,18 +37,19 @@ from quorate.hosts.model.crashes import (
     read_record,
     survival_key,
 )
-from quorate.hosts.model.failed_agents import pause_key
-from quorate.hosts.model.failed_starts import is_supervised_start
-from quorate.hosts.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.failed_agents import pause_key
+from quorate.hosts.agents.model.failed_starts import is_supervised_start
+from quorate.hosts.agents.model.leader_task import LeaderTask
+from quorate.hosts.agents.state.interrupted_starts import follows_lost_start
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
     from quorate.core.machine.records import AgentRecord, KvRecord
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.directory.host_lease import HostLease
-    from quorate.hosts.model.classes import AgentClass
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.model.classes import AgentClass
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.turn import Turn
 
 CALL_S: Final = 5.0
 AGAIN_S: Final = 0.1

@@ -13,10 +13,10 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.overload_errors import NOT_STARTED, RAISED_IN
+from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.turn import RUNNING, Turn
 from quorate.hosts.agents.state.reads import out_of_reach
-from quorate.hosts.model.activation_protocol import ActivationProtocol
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.turn import RUNNING, Turn
 
 GUARANTEED: Final = "guaranteed"
 """Marks a guaranteed tell, or a run's `exactly_once` ask."""

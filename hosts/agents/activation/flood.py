@@ -13,8 +13,8 @@ from typing import Final, Protocol
 
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.priority_mailbox import rank_of
-from quorate.hosts.model.classes import AgentClass
-from quorate.hosts.model.message import Message
+from quorate.hosts.agents.model.classes import AgentClass
+from quorate.hosts.agents.model.message import Message
 
 REVIEW_PER_MESSAGE_S: Final = 2e-4
 """A long mailbox is reviewed less often, so that reviews take a small share of the processor."""

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, RunStarted
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
-from quorate.hosts.model.message import FOLLOWS, Message
+from quorate.hosts.agents.model.message import FOLLOWS, Message
 
 KNOWN_TELLS_MAX: Final = 10_000
 """A tell whose predecessor has been forgotten is refused, and its sender repeats it."""

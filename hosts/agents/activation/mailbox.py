@@ -12,18 +12,18 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from quorate.core.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics, Ticket
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S, Admission, LineStatistics, Ticket
 from quorate.core.errors import MailboxFull, Moved, Overloaded, QuorateError, Timeout
 from quorate.core.overload_errors import MailboxTimeout
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.activation.priority_mailbox import PriorityMailbox, rank_of
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S, GatedAgent, TurnGate
-from quorate.hosts.model.activation_protocol import ActivationProtocol
-from quorate.hosts.model.classes import AgentClass
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.envelope import MAILBOX_IS_FULL
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import (
+from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
+from quorate.hosts.agents.model.classes import AgentClass
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.envelope import MAILBOX_IS_FULL
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.message import (
     BEHIND,
     FOLLOWS,
     HELD,
@@ -33,7 +33,7 @@ from quorate.hosts.model.message import (
     WAITING_BYTES_MAX,
     Message,
 )
-from quorate.hosts.model.turn import Turn
+from quorate.hosts.agents.model.turn import Turn
 
 STANDING_S: Final = 0.05
 """A mailbox has a backlog once a message has waited this long. Until then nothing is recorded."""

@@ -12,17 +12,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import AgentNotFound, UsageError
-from quorate.core.tasks import resolve, retrieve_error, start_task
+from quorate.core.system.tasks import resolve, retrieve_error, start_task
 from quorate.hosts.agents.activation.activation import OVER, Activation
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, counts
 from quorate.hosts.agents.activation.turn_runner import is_agents_error, run_exclusive, start_shared
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S, ROUND_S, SMOOTHING_RATIO
-from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.lifecycle import NO_MOVE, LifecycleEvent
-from quorate.hosts.model.log_context import belong_to
-from quorate.hosts.model.message import PATIENT, Message, Work
-from quorate.hosts.model.turn import RUNNING, Turn
+from quorate.hosts.agents.model.envelope import decode_call
+from quorate.hosts.agents.model.hooks import AgentHooks
+from quorate.hosts.agents.model.lifecycle import NO_MOVE, LifecycleEvent
+from quorate.hosts.agents.model.log_context import belong_to
+from quorate.hosts.agents.model.message import PATIENT, Message, Work
+from quorate.hosts.agents.model.turn import RUNNING, Turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.crashes import Guard

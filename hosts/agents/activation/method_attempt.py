@@ -10,19 +10,19 @@ import sys
 from collections.abc import Awaitable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from quorate.core import codec
-from quorate.core.background_calls import (
+from quorate.core.calls.background_calls import (
     InterceptingGate,
     call_context,
     end_background,
     until_answered,
 )
 from quorate.core.errors import Unavailable
-from quorate.core.fence import unfenced
 from quorate.core.group.namespaces import RECEIPTS
 from quorate.core.machine import commands
-from quorate.hosts.model.message import OWNER
-from quorate.hosts.model.repeated_attempts import IdempotentAttempt, intercept
+from quorate.core.system.fence import unfenced
+from quorate.core.values import codec
+from quorate.hosts.agents.model.message import OWNER
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation

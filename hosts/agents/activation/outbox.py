@@ -15,10 +15,10 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import Fenced, QuorateError
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
 from quorate.hosts.agents.activation.mailbox import MailboxHost
-from quorate.hosts.model.activation_protocol import ActivationProtocol
-from quorate.hosts.model.turn import PendingCommit, Turn, current_turn
+from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
+from quorate.hosts.agents.model.turn import PendingCommit, Turn, current_turn
 
 FENCED: Final = "this host can no longer be sure that it runs the sending agent; nothing was sent"
 UNCONFIRMED_ITEMS_MAX: Final = 10_000

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from quorate.hosts.model.message import Message
+from quorate.hosts.agents.model.message import Message
 
 IN_A_ROW: Final = 8
 RANKS: Final = {"high": 0, "normal": 1, "low": 2}

@@ -10,19 +10,19 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, Final, Protocol, cast
 
-from quorate.core.clock import NO_TIMER
-from quorate.core.codec import Malformed
 from quorate.core.errors import NotCommitted, QuorateError
-from quorate.core.tasks import start_task
+from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import start_task
+from quorate.core.values.codec import Malformed
 from quorate.hosts.agents.activation.failed_turns import RESENT, label_error
 from quorate.hosts.agents.activation.flood import BusyAgent, FloodDetector
 from quorate.hosts.agents.activation.outbox import Outbox, OutboxOwner
+from quorate.hosts.agents.model.envelope import error_of, error_parts
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.message import BEHIND, FOLLOWS, Message
+from quorate.hosts.agents.model.turn import ENDED, HELD, RETURNED, Turn
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.commit import SHARED_WRITES_MAX
-from quorate.hosts.model.envelope import error_of, error_parts
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import BEHIND, FOLLOWS, Message
-from quorate.hosts.model.turn import ENDED, HELD, RETURNED, Turn
 from quorate.hosts.user_code.failures import as_agent_error
 
 COMMIT_DELAY_MAX_S: Final = 0.005

@@ -20,12 +20,12 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final, Protocol
 
-from quorate.core.acting_instance import acting_instance
-from quorate.core.admission import Admission, LineStatistics, Ticket
+from quorate.core.calls.acting_instance import acting_instance
+from quorate.core.calls.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded
 from quorate.hosts.agents.activation.mailbox import ticket_of
-from quorate.hosts.model.blocking import THREADS, PoolOptions
-from quorate.hosts.model.turn import RUNNING, current_turn
+from quorate.hosts.agents.model.blocking import THREADS, PoolOptions
+from quorate.hosts.agents.model.turn import RUNNING, current_turn
 from quorate.hosts.user_code.failures import as_agent_error
 
 CONCURRENCY: Final = 8

@@ -13,25 +13,24 @@ import asyncio
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, cast
 
-from quorate.core.background_calls import call_context
+from quorate.core.calls.background_calls import call_context
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.group import fingerprints
 from quorate.core.machine.request_ids import is_repeat
-from quorate.core.tasks import start_task
-from quorate.core.tracing import CARRIED, in_use
-from quorate.core.usage_warnings import warn_once
-from quorate.core.value_checks import is_simple
+from quorate.core.system.tasks import start_task
+from quorate.core.telemetry.tracing import CARRIED, in_use
+from quorate.core.telemetry.usage_warnings import warn_once
+from quorate.core.values.value_checks import is_simple
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, Activation
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.method_attempt import MethodAttempt
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
-from quorate.hosts.agents.state.deduplication import Answer, call_fingerprint
-from quorate.hosts.model.classes import Method
-from quorate.hosts.model.envelope import decode_call, isolated_answer
-from quorate.hosts.model.lifecycle import Status
-from quorate.hosts.model.log_context import belong_to, working
-from quorate.hosts.model.message import (
+from quorate.hosts.agents.model.classes import Method
+from quorate.hosts.agents.model.envelope import decode_call, isolated_answer
+from quorate.hosts.agents.model.lifecycle import Status
+from quorate.hosts.agents.model.log_context import belong_to, working
+from quorate.hosts.agents.model.message import (
     HAS_EFFECT,
     IMPLICIT,
     MIN_VERSION,
@@ -39,7 +38,7 @@ from quorate.hosts.model.message import (
     RETRY_ID,
     Message,
 )
-from quorate.hosts.model.turn import (
+from quorate.hosts.agents.model.turn import (
     COMMITTING,
     ENDED,
     HELD,
@@ -49,6 +48,7 @@ from quorate.hosts.model.turn import (
     Turn,
     current_turn,
 )
+from quorate.hosts.agents.state.deduplication import Answer, call_fingerprint
 from quorate.hosts.user_code.failures import as_agent_error
 
 # --- exclusive turns ------------------------------------------------------------------------------

@@ -18,9 +18,9 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from typing import Any, Final, Protocol
 
-from quorate.core.admission import Admission, LineStatistics
+from quorate.core.calls.admission import Admission, LineStatistics
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
-from quorate.hosts.model.turn import RUNNING, Turn
+from quorate.hosts.agents.model.turn import RUNNING, Turn
 
 ROUND_S: Final = 0.02
 """How long turns may run back to back. A single turn may take longer."""

@@ -14,11 +14,11 @@ from typing import Final, NamedTuple
 from quorate.core.errors import WrongType
 from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
 from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
-from quorate.hosts.model.classes import Classes
-from quorate.hosts.model.crashes import has_survived
-from quorate.hosts.model.former_names import is_script_alias
+from quorate.hosts.agents.model.classes import Classes
+from quorate.hosts.agents.model.crashes import has_survived
+from quorate.hosts.agents.model.former_names import is_script_alias
 
 CACHED_RECORDS_MAX: Final = 32_768
 ENDED_RECORDS_MAX: Final = 1024

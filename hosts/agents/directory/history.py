@@ -9,7 +9,7 @@ from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import codec
+from quorate.core.values import codec
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group

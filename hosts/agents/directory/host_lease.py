@@ -1,7 +1,7 @@
 """The lease under which a host runs agents.
 
 Invariants: the host stops relying on the lease, by its own monotonic clock and a safety margin
-early, before the Raft group can let another host take over (see `core/group/lease_validity.py`).
+early, before the Raft group can let another host take over (see `core/coordination/lease_validity.py`).
 While the lease is in doubt, the host does nothing for its agents. If the leader then confirms that
 the lease never ended, no other host took over, and the host continues. If the lease has ended,
 everything that ran under it is dropped, and the host joins again under a new lease.
@@ -22,14 +22,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.clock import NO_TIMER
+from quorate.core.coordination.freeze_detector import FreezeDetector
+from quorate.core.coordination.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
-from quorate.core.group.freeze_detector import FreezeDetector
-from quorate.core.group.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
-from quorate.core.tasks import resolve
-from quorate.core.time_slicing import in_slices
+from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import resolve
+from quorate.core.system.time_slicing import in_slices
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
@@ -39,8 +39,8 @@ from quorate.hosts.agents.directory.hosts import (
     read_row,
     row_value,
 )
-from quorate.hosts.model.classes import Classes
-from quorate.hosts.model.context import AgentContext
+from quorate.hosts.agents.model.classes import Classes
+from quorate.hosts.agents.model.context import AgentContext
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

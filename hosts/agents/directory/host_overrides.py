@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.coordination.kv import KV, record_of
 from quorate.core.group.group import Group
-from quorate.core.group.kv import KV, record_of
 from quorate.core.machine.machine import Machine
-from quorate.core.retry import OutcomeTracker
 from quorate.hosts.agents.directory.hosts import HOSTS_MAX, NAMESPACE
 
 PREFIX: Final = "override/"

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.store.waits import Notifier
-from quorate.core import codec
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
 from quorate.core.machine.records import AgentRecord
-from quorate.hosts.model.classes import CodeNeed
-from quorate.hosts.model.start_spec import spec_of
+from quorate.core.values import codec
+from quorate.hosts.agents.model.classes import CodeNeed
+from quorate.hosts.agents.model.start_spec import spec_of
 
 NAMESPACE: Final = "quorate"
 PREFIX: Final = "host/"

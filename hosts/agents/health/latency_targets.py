@@ -12,9 +12,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from quorate.hosts.model.classes import AgentClass, Classes
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.method_latency import Goal, Timing
+from quorate.hosts.agents.model.classes import AgentClass, Classes
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.method_latency import Goal, Timing
 
 log = logging.getLogger("quorate.goals")
 

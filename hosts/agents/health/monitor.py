@@ -25,13 +25,13 @@ from quorate.hosts.agents.health.rules import (
     evaluate,
 )
 from quorate.hosts.agents.health.state_copies import Corrupt, StateCopies
+from quorate.hosts.agents.model.hooks import AgentHooks
+from quorate.hosts.agents.model.lifecycle import Status
 from quorate.hosts.agents.reminders.retries import describe_error
-from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.lifecycle import Status
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 BEAT_S: Final = 0.2
 """How often `on_beat` is called."""

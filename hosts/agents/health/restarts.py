@@ -15,6 +15,8 @@ from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Final
 
+from quorate.core.calls.retry import backoff_s
+from quorate.core.calls.retry_policy import retry_after_s
 from quorate.core.errors import (
     CorruptStorage,
     Fenced,
@@ -28,17 +30,15 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
-from quorate.core.retry import backoff_s
-from quorate.core.retry_policy import retry_after_s
+from quorate.hosts.agents.model import failed_starts
+from quorate.hosts.agents.model.failed_agents import end_pause, last_pause, next_pause
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error
-from quorate.hosts.model import failed_starts
-from quorate.hosts.model.failed_agents import end_pause, last_pause, next_pause
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.message import Work
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.message import Work
 
 
 # --------------------------------------------------------------------------------------------------

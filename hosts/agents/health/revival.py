@@ -7,14 +7,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from quorate.core.errors import QuorateError
-from quorate.hosts.model.crashes import CRASHES, read_record
-from quorate.hosts.model.failed_agents import PAUSE_PREFIX, TRIAL_WAIT_S, check_pause_over
-from quorate.hosts.model.leader_task import LeaderTask
+from quorate.hosts.agents.model.crashes import CRASHES, read_record
+from quorate.hosts.agents.model.failed_agents import PAUSE_PREFIX, TRIAL_WAIT_S, check_pause_over
+from quorate.hosts.agents.model.leader_task import LeaderTask
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.model.context import AgentContext
     from quorate.hosts.agents.reminders.delivery import Deliveries
-    from quorate.hosts.model.context import AgentContext
 
 
 class Revival(LeaderTask):

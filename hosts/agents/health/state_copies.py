@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.visible_state import REGISTER
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded
+from quorate.core.values import codec
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.internal_api import has_strong_value
-from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.model.context import AgentContext
     from quorate.hosts.agents.state.agent_state import AgentState
-    from quorate.hosts.model.context import AgentContext
 
 
 # --------------------------------------------------------------------------------------------------

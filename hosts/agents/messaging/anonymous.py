@@ -9,23 +9,23 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, cast
 
-from quorate.core.codec import decode_marked
 from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
+from quorate.core.values.codec import decode_marked
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.model.hooks import AgentHooks
+from quorate.hosts.agents.model.lifecycle import LifecycleEvent
+from quorate.hosts.agents.model.names import anonymous
+from quorate.hosts.agents.model.start_spec import Spec
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.deduplication import Answer, encoded
-from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.lifecycle import LifecycleEvent
-from quorate.hosts.model.names import anonymous
-from quorate.hosts.model.start_spec import Spec
-from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.model.classes import Classes
+    from quorate.hosts.agents.model.classes import Classes
 
 ANONYMOUS_AGENTS_MAX = 100_000
 ANSWERS_MAX = 1000

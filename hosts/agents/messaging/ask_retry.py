@@ -15,24 +15,24 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from quorate.core.background_calls import BackgroundWork, call_context, resend, until_answered
+from quorate.core.calls.background_calls import BackgroundWork, call_context, resend, until_answered
+from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.errors import Cancelled, OutcomeUnknown, Overloaded, Unavailable
 from quorate.core.overload_errors import RAISED_IN
-from quorate.core.retry import OutcomeTracker, Retry
-from quorate.core.tasks import start_task
-from quorate.core.value_checks import are_simple
+from quorate.core.system.tasks import start_task
+from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, was_attempt
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, is_stoppable
 from quorate.hosts.agents.messaging.run_protocols import Interceptor
+from quorate.hosts.agents.model.envelope import decode_call, encode_call
+from quorate.hosts.agents.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
 from quorate.hosts.agents.state.deduplication import release_name
-from quorate.hosts.model.envelope import decode_call, encode_call
-from quorate.hosts.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
-from quorate.hosts.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.message import Sender
+    from quorate.hosts.agents.model.message import Sender
 
 KEPT_AFTER_S: Final = 60.0
 """The agent remembers a generated request ID for at most this long after the call's deadline."""

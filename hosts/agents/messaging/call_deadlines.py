@@ -14,17 +14,17 @@ from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.messaging.guaranteed_tells import Keepalive
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import is_stoppable
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.generators import STREAM
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.generators import STREAM
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.forwarding import ForwardingTable
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.streams import Streams
-    from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.message import Message
+    from quorate.hosts.agents.model.classes import Method
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.message import Message
 
 NEVER_S: Final = 7 * 86_400.0
 AS_ASKED: Final = 0

@@ -13,7 +13,7 @@ from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
     BreakerOpen,
     CircularAsk,
@@ -24,9 +24,9 @@ from quorate.core.errors import (
     QuorateError,
     Stopped,
 )
-from quorate.core.histogram import Histogram
-from quorate.core.tasks import retrieve_error
-from quorate.core.tracing import along, in_use
+from quorate.core.structures.histogram import Histogram
+from quorate.core.system.tasks import retrieve_error
+from quorate.core.telemetry.tracing import along, in_use
 from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.activation.outbox import FENCED
@@ -44,17 +44,17 @@ from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, split_type_info
 from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.lifecycle import BINDING
+from quorate.hosts.agents.model.message import HELD, TELL_KEPT_S, Sender
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.lifecycle import BINDING
-from quorate.hosts.model.message import HELD, TELL_KEPT_S, Sender
-from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.run_protocols import Interceptor, StartedRuns
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 SENDER_HAS_MOVED: Final = "sender_has_moved"
 """The option of a message that stays valid, because its sender left in good order."""

@@ -18,16 +18,16 @@ from quorate.core.errors import (
     QuorateError,
     Timeout,
 )
-from quorate.core.tasks import retrieve_error
+from quorate.core.system.tasks import retrieve_error
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.turn import Turn
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.turn import Turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 STOPPED_S: Final = 1.0
 

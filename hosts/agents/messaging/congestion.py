@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.core.admission import LineStatistics
+from quorate.core.calls.admission import LineStatistics
+from quorate.core.calls.link_admission import LinkAdmission, LinkSpeed, flow_by_size
 from quorate.core.errors import Overloaded
-from quorate.core.link_admission import LinkAdmission, LinkSpeed, flow_by_size
 
 SMALL_BYTES: Final = 1024
 """A smaller call may use the margin that the others leave."""

@@ -13,12 +13,12 @@ from itertools import chain
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
-from quorate.core.error_logging import Cause
 from quorate.core.errors import NotFound, Refused, UsageError
 from quorate.core.group.group import Group
-from quorate.hosts.model import durable_message
-from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.message import Message
+from quorate.core.telemetry.error_logging import Cause
+from quorate.hosts.agents.model import durable_message
+from quorate.hosts.agents.model.envelope import decode_call
+from quorate.hosts.agents.model.message import Message
 
 LOSSES_SHOWN_S: Final = 600.0
 """Lost tells are counted together and shown by health until none was lost for this long."""

@@ -26,8 +26,8 @@ from collections import deque
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import CircularAsk
-from quorate.core.retry import backoff_s
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.activation.turn_runner import overtake
@@ -35,9 +35,9 @@ from quorate.hosts.agents.activation.turn_runner import overtake
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.message import Message
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.message import Message
+    from quorate.hosts.agents.model.turn import Turn
 
 TYPE: Final = "agents.probe"
 CIRCLES_KEPT: Final = 10

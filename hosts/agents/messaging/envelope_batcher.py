@@ -18,14 +18,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from quorate.core import codec
-from quorate.core.admission import LineStatistics
+from quorate.core.calls.admission import LineStatistics
 from quorate.core.errors import OutcomeUnknown, QuorateError
+from quorate.core.values import codec
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.messaging.congestion import LinkBacklog
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.message import MESSAGE_BYTES, WAITING_BYTES_MAX
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.message import MESSAGE_BYTES, WAITING_BYTES_MAX
 
 # --------------------------------------------------------------------------------------------------
 # Compresses large batches for distant hosts.

@@ -16,10 +16,10 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import codec, tracing
-from quorate.core.acting_instance import refuse_if_replaced
-from quorate.core.admission import FULL_RETRY_AFTER_S
-from quorate.core.background_calls import until_answered
+from quorate.core.calls.acting_instance import refuse_if_replaced
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.background_calls import until_answered
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
     Fenced,
     NoQuorum,
@@ -33,7 +33,8 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import references_in, size_of
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.core.retry import Retry
+from quorate.core.telemetry import tracing
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.activation.activation import activation_of, strong_turn
 from quorate.hosts.agents.activation.outbox import FENCED
@@ -50,9 +51,8 @@ from quorate.hosts.agents.messaging.proxy_types import (
     split_type_info,
 )
 from quorate.hosts.agents.messaging.tell_queues import SENT, PendingTell, TellQueues
-from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.durable_message import (
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.durable_message import (
     RETRY,
     TURN_RETRY,
     DurableMessage,
@@ -64,7 +64,7 @@ from quorate.hosts.model.durable_message import (
     target_of,
     waits,
 )
-from quorate.hosts.model.message import (
+from quorate.hosts.agents.model.message import (
     BEHIND,
     MESSAGE_BYTES,
     MIN_VERSION,
@@ -73,8 +73,9 @@ from quorate.hosts.model.message import (
     WAITING_BYTES_MAX,
     Sender,
 )
-from quorate.hosts.model.names import home_of
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.agents.model.names import home_of
+from quorate.hosts.agents.model.turn import Turn, current_turn
+from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -83,8 +84,8 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.routing import MessageRouter
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.message import Message
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.message import Message
 
 
 # --------------------------------------------------------------------------------------------------

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from quorate.core.codec import Malformed
 from quorate.core.errors import (
     AgentNotFound,
     Fenced,
@@ -22,22 +21,23 @@ from quorate.core.errors import (
     NotCommitted,
     QuorateError,
 )
+from quorate.core.values.codec import Malformed
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.calls import Calls
 from quorate.hosts.agents.messaging.envelope_batcher import unpacked
 from quorate.hosts.agents.messaging.forwarding import ForwardingEntry, ForwardingTable
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.envelope import MessageEnvelope, unpack_message
-from quorate.hosts.model.message import Message, Sender
-from quorate.hosts.model.names import home_of
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.envelope import MessageEnvelope, unpack_message
+from quorate.hosts.agents.model.message import Message, Sender
+from quorate.hosts.agents.model.names import home_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 GIVEN_BACK_MAX_PAIRS: Final = 65_536
 FORWARD_S: Final = 60.0

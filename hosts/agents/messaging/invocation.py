@@ -7,16 +7,16 @@ import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from quorate.core.background_calls import BackgroundWork, call_context, resend
+from quorate.core.calls.background_calls import BackgroundWork, call_context, resend
+from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted, UsageError
-from quorate.core.fence import current_fence, unfenced
-from quorate.core.retry import OutcomeTracker
-from quorate.core.timeouts import time_limit
+from quorate.core.system.fence import current_fence, unfenced
+from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, idempotent_attempt
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quorate.core.value_checks import are_simple
+from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, ProxyTypeInfo
-from quorate.hosts.model.former_names import common_name
+from quorate.hosts.agents.model.former_names import common_name
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.model.classes import AgentClass, Method
+    from quorate.hosts.agents.model.classes import AgentClass, Method
 
 
 class LocalMethods:

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from quorate.core.calls.retry import retry_of
 from quorate.core.errors import UsageError
 from quorate.core.group import fingerprints
-from quorate.core.retry import retry_of
-from quorate.hosts.model.message import MIN_VERSION
+from quorate.hosts.agents.model.message import MIN_VERSION
 
 REQUEST_ID_BYTES_MAX: Final = 256
 DELIVERIES: Final = ("at_most_once", "at_least_once", "exactly_once")

@@ -12,18 +12,18 @@ from typing import Any, Protocol, cast
 
 from quorate.core.errors import BreakerOpen, OutcomeUnknown, Overloaded
 from quorate.core.group.loop_guard import fail_soon
-from quorate.core.histogram import Histogram
-from quorate.core.typed.details import MarkedValue
-from quorate.core.value_checks import are_simple
+from quorate.core.structures.histogram import Histogram
+from quorate.core.values.typed.details import MarkedValue
+from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
 from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.messaging.send_order import Route
-from quorate.hosts.model.classes import Method
-from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.message import PATIENT, Message
-from quorate.hosts.model.signatures import read_answer
-from quorate.hosts.model.turn import Turn
+from quorate.hosts.agents.model.classes import Method
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.message import PATIENT, Message
+from quorate.hosts.agents.model.signatures import read_answer
+from quorate.hosts.agents.model.turn import Turn
 
 
 class Caller(Protocol):

@@ -11,8 +11,8 @@ from quorate.hosts.agents.directory.host_lease import HostLease
 from quorate.hosts.agents.directory.hosts import AgentHosts
 from quorate.hosts.agents.messaging.dead_letters import DeadLetters
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
+from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.state.states import AgentStates
-from quorate.hosts.model.classes import Classes
 
 
 class AgentParts(Protocol):

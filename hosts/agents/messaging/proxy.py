@@ -8,22 +8,22 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from quorate.consistency.store.levels import PlainLevel
-from quorate.core.background_calls import call_context
+from quorate.core.calls.background_calls import call_context
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.fingerprints import current_attempt
-from quorate.core.typed.results import ANSWER
+from quorate.core.values.typed.results import ANSWER
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
-from quorate.hosts.model.durable import PROXY_METHOD, manner_of
-from quorate.hosts.model.message import DEGRADED
+from quorate.hosts.agents.model.durable import PROXY_METHOD, manner_of
+from quorate.hosts.agents.model.message import DEGRADED
 
 if TYPE_CHECKING:
-    from quorate.core.retry import Retry
+    from quorate.core.calls.retry import Retry
     from quorate.hosts.agents.messaging.ask_retry import AskHandle
     from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.hooks import Delivery, OnCancel, Priority
+    from quorate.hosts.agents.model.classes import Method
+    from quorate.hosts.agents.model.hooks import Delivery, OnCancel, Priority
 
 
 class Pending:

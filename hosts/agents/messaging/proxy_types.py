@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Timeout
 from quorate.core.overload_errors import OverloadTimeout
-from quorate.hosts.model.classes import Method
-from quorate.hosts.model.signatures import Signature
+from quorate.hosts.agents.model.classes import Method
+from quorate.hosts.agents.model.signatures import Signature
 
 KNOWN: Final = "known"
 """The key of this information in the options."""

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
-from quorate.hosts.model import envelope as wire
+from quorate.hosts.agents.model import envelope as wire
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 FLUSH_TIMEOUT_S: Final = 1.0
 FORWARDED_TIMEOUT_S: Final = 25.0

@@ -16,7 +16,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import (
     AgentNotFound,
     Cancelled,
@@ -32,27 +33,26 @@ from quorate.core.errors import (
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.overload_errors import MailboxTimeout, OverloadTimeout
-from quorate.core.retry import backoff_s
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import start_missing_agent
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S, Flushes
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
 from quorate.hosts.agents.messaging.streams import StreamAsk
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.failed_agents import (
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.failed_agents import (
     TRIAL_WAIT_S,
     check_pause_over,
     last_pause,
     still_failed,
 )
-from quorate.hosts.model.message import TELL_KEPT_S, WAITING_BYTES_MAX, Message, Sender
-from quorate.hosts.model.names import home_of
+from quorate.hosts.agents.model.message import TELL_KEPT_S, WAITING_BYTES_MAX, Message, Sender
+from quorate.hosts.agents.model.names import home_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 AGAIN_S: Final = 0.003
 """The first backoff: about how long a follower takes to learn of a new binding."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
-from quorate.hosts.model.message import Message
+from quorate.hosts.agents.model.message import Message
 
 
 class Route:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import codec
+from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import (
     Cancelled,
     Compacted,
@@ -28,21 +28,21 @@ from quorate.core.group.fingerprints import reuse_error
 from quorate.core.group.rpc import Reply
 from quorate.core.machine.request_ids import is_repeat
 from quorate.core.overload_errors import is_plain_timeout
-from quorate.core.retry import OutcomeTracker
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
+from quorate.core.values import codec
 from quorate.hosts.agents.messaging.outgoing_message import Caller, OutgoingMessage
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.message import Message, Origin
+from quorate.hosts.agents.model.signatures import Signature, read_answer
 from quorate.hosts.agents.state.deduplication import call_fingerprint
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import Message, Origin
-from quorate.hosts.model.signatures import Signature, read_answer
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
-    from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.model.classes import Method
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.turn import Turn
 
 
 # --------------------------------------------------------------------------------------------------

@@ -16,7 +16,8 @@ from contextvars import Context
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import tracing
+from quorate.core.calls.retry import Retry, backoff_s
+from quorate.core.calls.retry_policy import after_failure
 from quorate.core.errors import (
     AgentNotFound,
     OutcomeUnknown,
@@ -28,13 +29,12 @@ from quorate.core.errors import (
 from quorate.core.group.fingerprints import CALLER
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands
-from quorate.core.retry import Retry, backoff_s
-from quorate.core.retry_policy import after_failure
-from quorate.core.tasks import retrieve_error
+from quorate.core.system.tasks import retrieve_error
+from quorate.core.telemetry import tracing
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, was_attempt
 from quorate.hosts.agents.activation.priority_mailbox import rank_in
-from quorate.hosts.model.durable_message import NOBODY_S
-from quorate.hosts.model.message import FOLLOWS, MESSAGE_BYTES
+from quorate.hosts.agents.model.durable_message import NOBODY_S
+from quorate.hosts.agents.model.message import FOLLOWS, MESSAGE_BYTES
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.ask_retry import AskHandle

@@ -16,16 +16,16 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
+from quorate.hosts.agents.model.classes import CodeNeed
+from quorate.hosts.agents.model.message import MIN_VERSION, NO_CODE, STRANDED, Message
 from quorate.hosts.agents.placement.occupancy import demand_of
-from quorate.hosts.model.classes import CodeNeed
-from quorate.hosts.model.message import MIN_VERSION, NO_CODE, STRANDED, Message
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.migration.source import MigrationSource
+    from quorate.hosts.agents.model.context import AgentContext
     from quorate.hosts.agents.placement.placement import Placement
-    from quorate.hosts.model.context import AgentContext
 
 HAS_CODE: Final = "agent.has_code"
 ANSWER_S: Final = 0.5

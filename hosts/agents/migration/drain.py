@@ -19,13 +19,13 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from quorate.core.errors import Fenced, QuorateError, Timeout
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
-from quorate.core.tasks import start_task
-from quorate.hosts.model.departure import Phase
+from quorate.core.system.tasks import start_task
+from quorate.hosts.agents.model.departure import Phase
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.model.context import AgentContext
     from quorate.hosts.agents.placement.candidates import Candidates
-    from quorate.hosts.model.context import AgentContext
 
 AT_ONCE_MOVES: Final = 32
 MOVE_TIMEOUT_S: Final = 10.0

@@ -12,16 +12,16 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import codec
 from quorate.core.errors import Fenced, LimitExceeded, Timeout
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
+from quorate.core.values import codec
 from quorate.hosts.agents.activation.mailbox import deadline_of
-from quorate.hosts.model.lifecycle import NO_MOVE, PAUSED, PAUSING, Status
+from quorate.hosts.agents.model.lifecycle import NO_MOVE, PAUSED, PAUSING, Status
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.message import Message
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.model.message import Message
+    from quorate.hosts.agents.model.turn import Turn
 
 STREAMS_SHARE: Final = 0.8
 """The fraction of a move's timeout for which the agent's streams and shared turns may continue."""

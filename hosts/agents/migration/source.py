@@ -45,9 +45,9 @@ from quorate.hosts.agents.migration.quiesce import (
     work_time_s,
 )
 from quorate.hosts.agents.migration.target import COVER, FORGET, PREPARE
-from quorate.hosts.model.classes import CHOICES
-from quorate.hosts.model.lifecycle import BINDING, NO_MOVE, LifecycleEvent, Status
-from quorate.hosts.model.start_spec import spec_of
+from quorate.hosts.agents.model.classes import CHOICES
+from quorate.hosts.agents.model.lifecycle import BINDING, NO_MOVE, LifecycleEvent, Status
+from quorate.hosts.agents.model.start_spec import spec_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -55,8 +55,8 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.hosts import HostRow
     from quorate.hosts.agents.messaging.inbox import Inbox
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.agents.runs.local_runs import LocalRuns
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.runs.local_runs import LocalRuns
 
 MOVE: Final = "agent.move"
 

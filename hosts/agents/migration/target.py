@@ -12,17 +12,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import codec
 from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
+from quorate.core.values import codec
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.messaging.parts import AgentParts
     from quorate.hosts.agents.messaging.routing import MessageRouter
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 PREPARE: Final = "agent.prepare"
 COVER: Final = "agent.cover"

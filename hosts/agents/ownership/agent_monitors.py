@@ -9,21 +9,21 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
+from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import QuorateError, UsageError
-from quorate.core.retry import Retry, retry_of
+from quorate.hosts.agents.model.durable_message import RETRY, DurableMessage
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.message import BEHIND
+from quorate.hosts.agents.model.turn import RUNNING, current_turn
 from quorate.hosts.agents.reminders.dead_letters import keep_dead_hook
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
-from quorate.hosts.model.durable_message import RETRY, DurableMessage
-from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.message import BEHIND
-from quorate.hosts.model.turn import RUNNING, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentDown, AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.hooks import AgentHooks
+    from quorate.hosts.agents.model.hooks import AgentHooks
 
 AT_ONCE_MS = 0
 

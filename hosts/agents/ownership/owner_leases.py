@@ -14,16 +14,16 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.consistency.store.session import Session
-from quorate.core import codec
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import OwnerDead, QuorateError, Timeout
-from quorate.core.group.leases import Lease, Leases
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.agents.ownership import lease_owner
 from quorate.core.machine.machine import Machine
-from quorate.core.retry import OutcomeTracker
-from quorate.core.tasks import retrieve_error, shield
+from quorate.core.system.tasks import retrieve_error, shield
+from quorate.core.values import codec
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
 

@@ -11,15 +11,15 @@ from collections.abc import Iterable
 from typing import Any, Final, cast
 
 from quorate.consistency.store.session import Session
+from quorate.core.coordination.leases import Lease
 from quorate.core.errors import LimitExceeded, OwnerDead, UsageError
-from quorate.core.group.leases import Lease
 from quorate.core.machine.agents.ownership import agent_owner, lease_owner
 from quorate.core.machine.limits import AGENT_OWNERS_MAX
 from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.model.hooks import AgentHooks
+from quorate.hosts.agents.model.names import check_name, home_of
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
-from quorate.hosts.model.hooks import AgentHooks
-from quorate.hosts.model.names import check_name, home_of
-from quorate.hosts.model.turn import current_turn
 
 LEASE: Final = "lease:"
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from quorate.core.machine.records import AgentDown
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 REASONS_KEPT: Final = 10_000
 

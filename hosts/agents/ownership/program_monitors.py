@@ -13,13 +13,13 @@ from collections.abc import AsyncIterator, Generator, Iterable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.errors import QuorateError, Stopped
-from quorate.core.tasks import resolve, shield
-from quorate.hosts.model.names import check_name
+from quorate.core.system.tasks import resolve, shield
+from quorate.hosts.agents.model.names import check_name
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 NOT_FOUND: Final = "not_found"
 MISSED: Final = "it ended while this host was far behind; the reason was not kept"

@@ -13,16 +13,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quorate.core.errors import Partitioned
+from quorate.hosts.agents.model.names import home_of
+from quorate.hosts.agents.model.start_spec import spec_of
 from quorate.hosts.agents.partition import policy as policies
-from quorate.hosts.model.names import home_of
-from quorate.hosts.model.start_spec import spec_of
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 REPORTS_KEPT: Final = 1000
 

@@ -15,12 +15,12 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import codec
-from quorate.core.clock import NO_TIMER
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.group import Group
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.system.clock import NO_TIMER
+from quorate.core.values import codec
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.occupancy import demand_of

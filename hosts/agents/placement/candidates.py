@@ -13,14 +13,14 @@ from typing import Any, Final
 
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.hosts import AgentHosts, HostRow
+from quorate.hosts.agents.model.classes import BUILT_IN
+from quorate.hosts.agents.model.context import AgentContext
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.host_views import HostView
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy, demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import HostPool, no_room
-from quorate.hosts.model.classes import BUILT_IN
-from quorate.hosts.model.context import AgentContext
 
 LOADS_S: Final = 0.25
 

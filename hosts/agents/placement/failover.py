@@ -28,24 +28,24 @@ from collections.abc import (
 from dataclasses import dataclass
 from typing import Any, Final
 
-from quorate.core.clock import NO_TIMER
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import QuorateError, Refused
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS
-from quorate.core.retry import backoff_s
+from quorate.core.system.clock import NO_TIMER
 from quorate.hosts.agents.directory.directory import BATCH_AGENTS, WANTED
+from quorate.hosts.agents.model.classes import Classes
+from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.crashes import has_survived
+from quorate.hosts.agents.model.failed_starts import is_lost_start
+from quorate.hosts.agents.model.start_spec import spec_of
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
 from quorate.hosts.agents.placement.selection import explain
-from quorate.hosts.model.classes import Classes
-from quorate.hosts.model.context import AgentContext
-from quorate.hosts.model.crashes import has_survived
-from quorate.hosts.model.failed_starts import is_lost_start
-from quorate.hosts.model.start_spec import spec_of
 
 QUEUE_AGENTS_MAX: Final = 16_384
 """The number of unplaced agents that one pass considers. The next pass continues after them."""

@@ -19,12 +19,12 @@ from typing import Any, Final, NamedTuple
 
 import psutil
 
-from quorate.core import platform
-from quorate.core.clock import NO_TIMER
+from quorate.core.system import platform
+from quorate.core.system.clock import NO_TIMER
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
+from quorate.hosts.agents.model.context import AgentContext, LoadSample, Probe
 from quorate.hosts.agents.placement.host_views import STALE_S, Load
-from quorate.hosts.model.context import AgentContext, LoadSample, Probe
 
 # --------------------------------------------------------------------------------------------------
 # Measures this host's load, and exchanges load reports with the other hosts.

@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
-from quorate.core.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.errors import UsageError
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
+from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 from quorate.hosts.agents.directory.directory import Change
+from quorate.hosts.agents.model.start_spec import spec_of
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.model.start_spec import spec_of
 
 PENDING_S: Final = 10.0
 PENDING_MAX_CHOICES: Final = 65_536

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.hosts.agents.model.context import LoadSample, Probe
 from quorate.hosts.agents.placement.balancer import Balancer, MoveAgent
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.failover import FailoverPlacer
 from quorate.hosts.agents.placement.load import LoadMeter
 from quorate.hosts.agents.placement.occupancy import Occupancy
 from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.model.context import LoadSample, Probe
 
 if TYPE_CHECKING:
     from quorate.core.group.agent_commands import Bindings
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activations import Activations
     from quorate.hosts.agents.directory.directory import Change
     from quorate.hosts.agents.directory.hosts import AgentHosts
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.start_spec import Spec
     from quorate.hosts.agents.placement.host_views import HostView
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.start_spec import Spec
 
 SWEEP_BEATS: Final = 25
 LOG_AFTER_S: Final = 5.0

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 
 from quorate.core.machine.write_batch import AGENT_MESSAGES
 from quorate.hosts.agents.activation.activation import activation_of
+from quorate.hosts.agents.model.durable_message import DEAD, DurableMessage, dead_key, read_message
+from quorate.hosts.agents.model.turn import Turn
 from quorate.hosts.agents.reminders.due_queue import Delivery
-from quorate.hosts.model.durable_message import DEAD, DurableMessage, dead_key, read_message
-from quorate.hosts.model.turn import Turn
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 
 def keep_dead_hook(

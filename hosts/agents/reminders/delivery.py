@@ -1,7 +1,7 @@
 """Delivers work that the group stores as turns of this host's agents.
 
 Invariants: the turn that does the work also commits that it is done, under the epoch of the agent's
-binding, so the work takes effect once. A failed attempt changes nothing, and `core/retry_policy.py`
+binding, so the work takes effect once. A failed attempt changes nothing, and `core/calls/retry_policy.py`
 decides what follows it. Nothing starts while the host may not act.
 """
 
@@ -14,31 +14,31 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.background_calls import begin_background, end_background
-from quorate.core.clock import NO_TIMER
+from quorate.core.calls.background_calls import begin_background, end_background
+from quorate.core.calls.retry import Retry
+from quorate.core.calls.retry_policy import after_failure
 from quorate.core.errors import QuorateError, StorageFull, TooManyCrashes
 from quorate.core.group.task_set import TaskSet
-from quorate.core.retry import Retry
-from quorate.core.retry_policy import after_failure
-from quorate.core.value_checks import writable
+from quorate.core.system.clock import NO_TIMER
+from quorate.core.values.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import counts
+from quorate.hosts.agents.model.crashes import key_of
+from quorate.hosts.agents.model.durable_message import WHY_CHARS_MAX
+from quorate.hosts.agents.model.message import Message
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.reminders import failure_counts
 from quorate.hosts.agents.reminders.due_queue import Delivery, DueQueue, Key
 from quorate.hosts.agents.reminders.fairness import AGENT_DELIVERIES_MAX, SLOT_S, FairQueue
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error, undelivered_ms
-from quorate.hosts.model.crashes import key_of
-from quorate.hosts.model.durable_message import WHY_CHARS_MAX
-from quorate.hosts.model.message import Message
-from quorate.hosts.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.activation.crashes import Guard
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.hooks import AgentHooks
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.hooks import AgentHooks
 
 DELIVERIES_PER_CHECK_MAX: Final = 1000
 NO_LEASE_CHECK_S: Final = 1.0

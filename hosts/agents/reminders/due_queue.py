@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.crashes import Guard
-    from quorate.hosts.model.message import Message
+    from quorate.hosts.agents.model.message import Message
 
 Key = str | int
 STALE_MIN_ROWS: Final = 64

@@ -9,12 +9,12 @@ from __future__ import annotations
 import math
 from typing import Final, NamedTuple
 
-from quorate.core.codec import without_details
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine.limits import REMINDER_BYTES_MAX, REMINDER_ID_BYTES_MAX
 from quorate.core.machine.records import Reminder
-from quorate.core.value_checks import zero_if_passed
-from quorate.hosts.model.envelope import encode_within
+from quorate.core.values.codec import without_details
+from quorate.core.values.value_checks import zero_if_passed
+from quorate.hosts.agents.model.envelope import encode_within
 
 EVERY_MIN_S: Final = 0.1
 """The shortest period, because each firing costs a Raft command."""

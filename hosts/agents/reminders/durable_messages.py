@@ -18,6 +18,7 @@ from functools import partial
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
     AgentNotFound,
     NotCommitted,
@@ -27,26 +28,12 @@ from quorate.core.errors import (
 )
 from quorate.core.machine import commands
 from quorate.core.machine.write_batch import AGENT_MESSAGES, STOPPED_AGENTS
-from quorate.core.retry import Retry
-from quorate.core.tasks import shield
-from quorate.core.tracing import CARRIED
+from quorate.core.system.tasks import shield
+from quorate.core.telemetry.tracing import CARRIED
 from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, activation_of
 from quorate.hosts.agents.activation.turn_runner import call_method, check_request
-from quorate.hosts.agents.reminders.delivery import Deliveries
-from quorate.hosts.agents.reminders.due_queue import Delivery, Key
-from quorate.hosts.agents.reminders.host_interface import DeliveryHost
-from quorate.hosts.agents.reminders.reminders import Fired, fire
-from quorate.hosts.agents.reminders.retries import stored_retry
-from quorate.hosts.agents.reminders.stored_dead_letters import (
-    CALL_S,
-    CLEANUP,
-    DEAD_ROWS,
-    PAGE_ROWS,
-    StoredDeadLetters,
-    delete_rows,
-)
-from quorate.hosts.model.durable import fitting_id
-from quorate.hosts.model.durable_message import (
+from quorate.hosts.agents.model.durable import fitting_id
+from quorate.hosts.agents.model.durable_message import (
     DEAD,
     NOBODY_S,
     WHY_CHARS_MAX,
@@ -60,19 +47,32 @@ from quorate.hosts.model.durable_message import (
     target_of,
     waits,
 )
-from quorate.hosts.model.envelope import decode_call
-from quorate.hosts.model.log_context import working
-from quorate.hosts.model.message import BEHIND, MIN_VERSION, NO_CODE, Message, Sender, Work
-from quorate.hosts.model.turn import COMMITTED, HELD, RUNNING, Turn, current_turn
+from quorate.hosts.agents.model.envelope import decode_call
+from quorate.hosts.agents.model.log_context import working
+from quorate.hosts.agents.model.message import BEHIND, MIN_VERSION, NO_CODE, Message, Sender, Work
+from quorate.hosts.agents.model.turn import COMMITTED, HELD, RUNNING, Turn, current_turn
+from quorate.hosts.agents.reminders.delivery import Deliveries
+from quorate.hosts.agents.reminders.due_queue import Delivery, Key
+from quorate.hosts.agents.reminders.host_interface import DeliveryHost
+from quorate.hosts.agents.reminders.reminders import Fired, fire
+from quorate.hosts.agents.reminders.retries import stored_retry
+from quorate.hosts.agents.reminders.stored_dead_letters import (
+    CALL_S,
+    CLEANUP,
+    DEAD_ROWS,
+    PAGE_ROWS,
+    StoredDeadLetters,
+    delete_rows,
+)
 from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change, Directory
-    from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.hooks import AgentHooks
+    from quorate.hosts.agents.model.classes import Method
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.hooks import AgentHooks
 
 AT_ONCE_MS: Final = 0
 LINES_KNOWN_MAX: Final = 10_000

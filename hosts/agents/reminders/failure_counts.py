@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.core import codec
 from quorate.core.group.group import Group
 from quorate.core.machine import commands
 from quorate.core.machine.limits import KEY_TTL_MS_MAX
+from quorate.core.values import codec
 
 FAILURES: Final = "quorate.failures"
 KEPT_MS: Final = 7 * 86_400_000

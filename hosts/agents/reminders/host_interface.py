@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quorate.core.errors import UsageError
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.agents.model.turn import Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord

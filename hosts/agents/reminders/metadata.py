@@ -11,19 +11,20 @@ import asyncio
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
-from quorate.core import codec, tracing
+from quorate.core.calls.retry import Retry
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord, KvRecord, Reminder
 from quorate.core.machine.timestamped_records import read_stamped
-from quorate.core.retry import Retry
-from quorate.hosts.model.durable_message import RETRY, retry_fields
+from quorate.core.telemetry import tracing
+from quorate.core.values import codec
+from quorate.hosts.agents.model.durable_message import RETRY, retry_fields
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.hosts.agents.activation.activation import Activation
+    from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
+    from quorate.hosts.agents.model.turn import Turn
     from quorate.hosts.agents.state.buffer import TurnBuffer
-    from quorate.hosts.model.activation_protocol import ActivationProtocol
-    from quorate.hosts.model.turn import Turn
 
 NAMESPACE: Final = "quorate.reminders.carried"
 PAGE_ROWS: Final = 64

@@ -12,28 +12,28 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from quorate.core import codec
+from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import UsageError
 from quorate.core.machine.records import Reminder
-from quorate.core.retry import Retry, retry_of
-from quorate.core.tracing import Carried
+from quorate.core.telemetry.tracing import Carried
+from quorate.core.values import codec
+from quorate.hosts.agents.model.durable import fitting_id
+from quorate.hosts.agents.model.durable_message import DurableMessage
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.log_context import working
+from quorate.hosts.agents.model.turn import RUNNING, Mark, Turn, current_turn
 from quorate.hosts.agents.reminders import due_times, metadata
 from quorate.hosts.agents.reminders.dead_letters import keep_dead_hook
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.host_interface import open_turn
 from quorate.hosts.agents.reminders.retries import stored_retry
-from quorate.hosts.model.durable import fitting_id
-from quorate.hosts.model.durable_message import DurableMessage
-from quorate.hosts.model.envelope import encode_call
-from quorate.hosts.model.log_context import working
-from quorate.hosts.model.turn import RUNNING, Mark, Turn, current_turn
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
     from quorate.hosts.agents.activation.activation import Activation
     from quorate.hosts.agents.directory.directory import Change
-    from quorate.hosts.model.hooks import AgentHooks
+    from quorate.hosts.agents.model.hooks import AgentHooks
 
 
 class Fired(NamedTuple):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.core.calls.retry import Retry, backoff_s
 from quorate.core.errors import AgentError
-from quorate.core.retry import Retry, backoff_s
 from quorate.hosts.user_code.failures import text_of
 from quorate.hosts.user_code.remote_errors import class_name
 

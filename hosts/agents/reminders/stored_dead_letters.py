@@ -11,20 +11,20 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from quorate.core import codec
 from quorate.core.errors import Refused
 from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import size_of
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.values import codec
 from quorate.hosts.agents.messaging.dead_letters import (
     DeadLetter,
     RetryableLetter,
     letter_id,
     owner_of,
 )
-from quorate.hosts.model import durable_message
-from quorate.hosts.model.durable_message import (
+from quorate.hosts.agents.model import durable_message
+from quorate.hosts.agents.model.durable_message import (
     DEAD,
     DurableMessage,
     hook_of,
@@ -37,7 +37,7 @@ from quorate.hosts.user_code.value_validation import loaded
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import KvRecord
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 PAGE_ROWS: Final = 16
 DEAD_ROWS: Final = 1000

@@ -13,17 +13,18 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core import clock, tracing
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
-from quorate.core.value_checks import zero_if_passed
+from quorate.core.system import clock
+from quorate.core.telemetry import tracing
+from quorate.core.values.value_checks import zero_if_passed
+from quorate.hosts.agents.model.log_context import working
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders.retries import describe_error
-from quorate.hosts.model.log_context import working
-from quorate.hosts.model.turn import current_turn
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
-    from quorate.hosts.model.context import AgentContext
-    from quorate.hosts.model.hooks import AgentHooks
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.model.hooks import AgentHooks
 
 EVERY_MIN_S: Final = 0.001
 TIMERS_PER_AGENT_MAX: Final = 1024

@@ -16,14 +16,15 @@ from quorate.consistency.store.keyspace import Among
 from quorate.consistency.store.levels import PlainLevel, StartFrom, check_start_from, default_level
 from quorate.consistency.store.receipts import Entry
 from quorate.consistency.store.store import StoreComponents
-from quorate.core import codec, typed
-from quorate.core.background_calls import wait_for_earlier_turns
+from quorate.core.calls.background_calls import wait_for_earlier_turns
+from quorate.core.calls.pagination import Pages, paged
+from quorate.core.calls.public_api import PublicApi
+from quorate.core.coordination.read_modify_write import applied
 from quorate.core.errors import CompareFailed, NoQuorum, Siblings, UsageError, WrongType
-from quorate.core.group.read_modify_write import applied
-from quorate.core.pagination import Pages, paged
-from quorate.core.public_api import PublicApi
-from quorate.core.typed import D, TypeForm, V
-from quorate.core.typed.defaults import own_copy
+from quorate.core.values import codec, typed
+from quorate.core.values.typed import D, TypeForm, V
+from quorate.core.values.typed.defaults import own_copy
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.cluster_cache import AgentCache
@@ -43,7 +44,6 @@ from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import StateListing, StateReads, decoded, version_for_cas
 from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.turn import Turn, current_turn
 
 SETTLE_S: Final = 5.0
 

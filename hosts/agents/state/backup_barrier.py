@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from quorate.core.clock import NO_TIMER
 from quorate.core.errors import Timeout
+from quorate.core.system.clock import NO_TIMER
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 HOLD_MAX_S: Final = 2.0
 

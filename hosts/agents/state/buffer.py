@@ -19,12 +19,12 @@ from quorate.consistency.crdt.sets import Elements
 from quorate.consistency.replica.local_writes import REMOVALS
 from quorate.consistency.replica.states import CrdtState, KeyState
 from quorate.consistency.store.session import Session
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, OutcomeUnknown, UsageError, WrongType
 from quorate.core.machine.large_values import REFERENCE_BYTES
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX
 from quorate.core.machine.write_batch import AGENT_MESSAGES
-from quorate.core.value_checks import is_simple
+from quorate.core.values import codec
+from quorate.core.values.value_checks import is_simple
 from quorate.hosts.agents.state.markers import DOTS_MAX
 from quorate.hosts.agents.state.options import LEVELS, WriteSpec
 from quorate.hosts.agents.state.receipts import TurnReceipt

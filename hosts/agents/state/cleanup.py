@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.consistency.replica.states import RegisterState
 from quorate.consistency.ring.placement import PARTITIONS
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
-from quorate.core.retry import backoff_s
 from quorate.hosts.agents.state.deduplication import IsUnfinished, forget_old
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 
 # --------------------------------------------------------------------------------------------------

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 from quorate.consistency.cache.cache import Cache, MaybeAwaitable
 from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import Level
-from quorate.core.background_calls import wait_for_earlier_turns
+from quorate.core.calls.background_calls import wait_for_earlier_turns
 from quorate.core.errors import UsageError
-from quorate.core.typed import D
+from quorate.core.values.typed import D
 from quorate.hosts.agents.state.progress import Progress
 
 T = TypeVar("T")

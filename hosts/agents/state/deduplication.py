@@ -18,7 +18,6 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from quorate.consistency.store.rpc import RELEASE
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NoQuorum, Overloaded, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.namespaces import RECEIPTS
@@ -26,21 +25,22 @@ from quorate.core.group.request_id_release import Forget
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import read_stamped
-from quorate.core.typed.type_hints import call_signature
+from quorate.core.values import codec
+from quorate.core.values.typed.type_hints import call_signature
+from quorate.hosts.agents.model.envelope import decode_call, encode_call
+from quorate.hosts.agents.model.generators import STREAM
+from quorate.hosts.agents.model.message import IMPLICIT, OWNER
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.envelope import decode_call, encode_call
-from quorate.hosts.model.generators import STREAM
-from quorate.hosts.model.message import IMPLICIT, OWNER
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, loaded
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
     from quorate.core.machine.records import KvRecord
-    from quorate.hosts.model.classes import Method
-    from quorate.hosts.model.message import Message
-    from quorate.hosts.model.turn import Turn
+    from quorate.hosts.agents.model.classes import Method
+    from quorate.hosts.agents.model.message import Message
+    from quorate.hosts.agents.model.turn import Turn
 
 NAMESPACE: Final = "quorate.requests"
 KEPT_S: Final = 3600.0

@@ -14,10 +14,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
+from quorate.core.calls.retry import backoff_s
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands
 from quorate.core.machine.large_values import size_of
-from quorate.core.retry import backoff_s
 from quorate.hosts.agents.state.buffer import LARGE_BYTES_MIN
 from quorate.hosts.agents.state.keys import NAMESPACE
 from quorate.hosts.agents.state.progress import DeletedValue, Progress

@@ -30,10 +30,10 @@ from quorate.consistency.events.reader import EventIdIndex
 from quorate.consistency.events.store_adapter import BaseLogStorage
 from quorate.consistency.events.strong import NewEvent
 from quorate.consistency.store.levels import ReadLevel
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
+from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, base36
 from quorate.hosts.agents.state.options import WriteSpec, parse_write, read_level
 from quorate.hosts.agents.state.progress import Progress

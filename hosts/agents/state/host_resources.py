@@ -11,13 +11,13 @@ from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import HostStores
 from quorate.consistency.store.tokens import Past
-from quorate.core import codec
 from quorate.core.errors import StaleReplica, UsageError
+from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import STORE
 from quorate.hosts.agents.state.progress import Progress
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 REPLICAS_HOSTS: Final = 3
 

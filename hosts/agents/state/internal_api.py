@@ -8,10 +8,10 @@ from collections.abc import Iterable
 from quorate.consistency.events.event import STRONG
 from quorate.consistency.events.event import Keys as LogKeys
 from quorate.core.errors import LimitExceeded
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.options import WriteSpec
 from quorate.hosts.agents.state.quota import check_usage
-from quorate.hosts.model.turn import current_turn
 
 
 async def size_after_turn(state: AgentState) -> int:

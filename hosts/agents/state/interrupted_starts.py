@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.core import codec
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.timestamped_records import read_stamped
+from quorate.core.values import codec
+from quorate.hosts.agents.model.crashes import CRASHES, key_of
+from quorate.hosts.agents.model.failed_starts import is_supervised_start
 from quorate.hosts.agents.state.keys import NAMESPACE, Keys, scope_of
-from quorate.hosts.model.crashes import CRASHES, key_of
-from quorate.hosts.model.failed_starts import is_supervised_start
 
 WAITING: Final = "waiting"
 """The supervisor's state key: child -> [due_ms, failures, life, losses]."""

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.replica.states import BESIDE_LOGS
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage
+from quorate.core.values import codec
 
 REDO_ENTRIES_MAX: Final = 16
 REDO_BYTES_MAX: Final = 512 * 1024

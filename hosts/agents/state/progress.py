@@ -19,6 +19,7 @@ from quorate.consistency.store.visible_state import View
 from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.version import SAFE_DEFAULTS_VERSION
+from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.state import apply
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.keys import Keys, Usage
@@ -31,7 +32,6 @@ from quorate.hosts.agents.state.markers import (
     decode_redo,
     first_dot,
 )
-from quorate.hosts.model.activation_protocol import ActivationProtocol
 
 
 class Fetch(Protocol):

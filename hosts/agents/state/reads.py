@@ -19,18 +19,18 @@ from quorate.consistency.store.receipts import Version
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.visible_state import REGISTER, View, strong_view
 from quorate.consistency.strong_plane import StrongRecord
-from quorate.core import codec
 from quorate.core.errors import StaleReplica, Unavailable, UsageError, WrongType
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.machine import Machine
-from quorate.core.typed.defaults import own_copy
-from quorate.core.usage_warnings import check_untyped_read
+from quorate.core.telemetry.usage_warnings import check_untyped_read
+from quorate.core.values import codec
+from quorate.core.values.typed.defaults import own_copy
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.buffer import TurnBuffer
 from quorate.hosts.agents.state.keys import Keys
 from quorate.hosts.agents.state.markers import NO_TURN
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.turn import current_turn
 from quorate.hosts.user_code.value_validation import loaded
 
 # --------------------------------------------------------------------------------------------------

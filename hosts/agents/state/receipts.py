@@ -6,8 +6,8 @@ from typing import Any
 
 from quorate.consistency.store.receipts import TokenIssuer
 from quorate.consistency.store.tokens import Past
+from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import UsageError
-from quorate.core.public_api import PublicApi
 
 
 class TurnReceipt(PublicApi):

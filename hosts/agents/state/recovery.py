@@ -22,7 +22,7 @@ from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError, StaleReplica
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
-from quorate.core.tasks import resolve
+from quorate.core.system.tasks import resolve
 from quorate.hosts.agents.state.failover_report import RecoveryReport
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import STORE, TURN
@@ -32,7 +32,7 @@ from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 GATHER: Final = "agent.gather"
 LATE: Final = "agent.late"

@@ -24,14 +24,14 @@ from quorate.consistency.replica.states import (
 )
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.versions.context import CausalContext
-from quorate.core import codec
 from quorate.core.errors import NotCommitted, QuorateError, Timeout
 from quorate.core.group.rpc import Reply
-from quorate.core.tasks import resolve, start_task
+from quorate.core.system.tasks import resolve, start_task
+from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import STORE
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 RECOVER: Final = "agent.recover"
 SCOPES_MAX: Final = 64

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from quorate.core.admission import FULL_RETRY_AFTER_S
+from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import LimitExceeded, Overloaded
 from quorate.core.machine.limits import VALUE_BYTES_MAX
 from quorate.hosts.agents.state.apply import LocalPart, as_redo

@@ -6,6 +6,7 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.group.agent_commands import Bindings
+from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.agents.state.cleanup import Cleanup, StateSweeper
@@ -16,10 +17,9 @@ from quorate.hosts.agents.state.keys import STORE, Keys, Usage, scope_of
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
-from quorate.hosts.model.activation_protocol import ActivationProtocol
 
 if TYPE_CHECKING:
-    from quorate.hosts.model.context import AgentContext
+    from quorate.hosts.agents.model.context import AgentContext
 
 LEFT_AGENTS_MAX: Final = 100_000
 OPEN_S: Final = 5.0

@@ -17,8 +17,6 @@ from pydantic_core import from_json, to_json
 
 from quorate.core.errors import LimitExceeded, NotFound, Refused
 from quorate.core.group.fingerprints import first_write_wins
-from quorate.hosts.agents.runs.rows import OVER
-from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai import files
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import log
@@ -26,6 +24,8 @@ from quorate.hosts.ai.question_ids import digest, key_of
 from quorate.hosts.ai.web import history
 from quorate.hosts.ai.web.history import ATTEMPTS_MAX, KEPT, PENDING, key_of_message, pending
 from quorate.hosts.ai.web.protocol import ChatPost, Json, Protocol
+from quorate.hosts.runs.rows import OVER
+from quorate.hosts.runs.run import Run
 
 STALE: Final = "this question has been answered or removed: load the conversation again"
 BEHIND: Final = "the conversation has newer messages: load it again"

@@ -24,8 +24,6 @@ from starlette.routing import Route, Router
 from starlette.types import Receive, Scope, Send
 
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
-from quorate.hosts.admin.problems import status_of
-from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import public_text
 from quorate.hosts.ai.question_ids import digest
@@ -36,6 +34,8 @@ from quorate.hosts.ai.web.history import ATTEMPTS_MAX
 from quorate.hosts.ai.web.protocol import ChatPost, Decision, Json, Protocol, SseId, field_of
 from quorate.hosts.ai.web.sse_stream import END, AnswerResponse, hash_of
 from quorate.hosts.ai.web.writer import Writer
+from quorate.hosts.operations.problems import status_of
+from quorate.hosts.runs.run import Run
 
 BODY_BYTES_MAX: Final = 16 << 20
 BODY_VALUES_MAX: Final = 500_000

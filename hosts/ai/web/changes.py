@@ -13,7 +13,7 @@ from typing import Any, Final
 from quorate.core.errors import AgentNotFound, QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.core.timeouts import time_limit
+from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import log

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.core.errors import Cancelled, QuorateError, UsageError
-from quorate.hosts.agents.runs.run import Run
 from quorate.hosts.ai import events
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import public_text
@@ -17,6 +16,7 @@ from quorate.hosts.ai.values import Approval
 from quorate.hosts.ai.web import history
 from quorate.hosts.ai.web.protocol import SseId
 from quorate.hosts.ai.web.writer import Writer
+from quorate.hosts.runs.run import Run
 
 KEEPALIVE_S: Final = 15.0
 APPROVAL_POLL_S: Final = 0.2

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.ai.answer_view import PageBudget, ending_event, output_events
 from quorate.hosts.ai.partial_answer import FAILED, STOPPED
 from quorate.hosts.ai.stored_events import Stored, page_form
 from quorate.hosts.ai.values import Approval, Reply
 from quorate.hosts.ai.web.protocol import Json, Protocol
 from quorate.hosts.ai.web.renderer import Renderer
-from quorate.hosts.model.durable import TakenBack
 
 NO_EVENT: Final = ": \n\n"
 """A comment in place of a frame, so that frames have the same numbers in every response."""

@@ -23,7 +23,7 @@ from quorate.chaos.report.run_data import read_folder
 from quorate.chaos.report.run_list import run_of
 from quorate.chaos.report.sections import who_section
 from quorate.chaos.report.time_buckets import grid
-from quorate.hosts.datadir import folder as data_folder
+from quorate.hosts.node.datadir import folder as data_folder
 
 NAMES = ("east", "west", "north", "south", "centre")
 FAST = {"heartbeat_s": 0.1, "election_min_s": 0.4, "election_max_s": 0.6}

@@ -27,7 +27,7 @@ from quorate.chaos.mutants.catalogue import (
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.catalogue import SUBJECTS
 from quorate.core.errors import UsageError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 START_S = 10.0
 QUICK = {"heartbeat_s": 0.03, "election_min_s": 0.2, "election_max_s": 0.3}

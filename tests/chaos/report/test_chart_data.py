@@ -10,7 +10,7 @@ from quorate.chaos.report import chart_data, recovery
 from quorate.chaos.report import fault_spans as facts
 from quorate.chaos.report.time_buckets import BUCKETS_MAX, grid
 from quorate.chaos.report.timeline_layout import lanes, natural
-from quorate.core.histogram import percentile
+from quorate.core.structures.histogram import percentile
 from tests.chaos.report.support import call, fault, struck
 
 # --- buckets --------------------------------------------------------------------------------------

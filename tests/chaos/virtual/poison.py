@@ -7,7 +7,7 @@ from collections import Counter
 
 import quorate
 from quorate.chaos.virtual.world import World
-from quorate.hosts.model.crashes import CRASHES, GIVEN_UP
+from quorate.hosts.agents.model.crashes import CRASHES, GIVEN_UP
 
 FREEZE_S = 8.0
 

@@ -8,7 +8,7 @@ from typing import Any
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.world import World
 from quorate.core.errors import QuorateError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 LEADER_S = 20.0
 

@@ -9,13 +9,13 @@ from quorate.chaos.mutants.mutant import (
 )
 from quorate.core.errors import Cancelled, Moved, NotCommitted, OutcomeUnknown
 from quorate.core.machine.records import AgentRecord
-from quorate.hosts.agents import components
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.directory.hosts import HostRow
 from quorate.hosts.agents.messaging import streams
 from quorate.hosts.agents.messaging.streams import Streams, StreamWriter
 from quorate.hosts.agents.migration.source import MigrationSource
-from quorate.hosts.model.message import Message
+from quorate.hosts.agents.model.message import Message
+from quorate.hosts.node.engine import components
 
 
 class ResumesInDoubt(MigrationSource):

@@ -8,7 +8,7 @@ import asyncio
 
 from quorate import Agent
 from quorate.core.errors import Fenced, OutcomeUnknown
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 
 SLOW_S = 0.05

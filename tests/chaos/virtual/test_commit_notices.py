@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.raft.config import RaftConfig
-from quorate.hosts.runtime.runtime import Runtime
+from quorate.core.values import codec
+from quorate.hosts.node.runtime.runtime import Runtime
 from tests.chaos.virtual.support import sent_by_leader, started
 
 HOP_MAX_S = 0.0007

@@ -11,7 +11,7 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.agents.activation import crashes
 from quorate.hosts.agents.activation.crash_isolation import Isolation
 from quorate.hosts.agents.activation.crashes import Guard
-from quorate.hosts.model.crashes import CRASHES, CrashRecord, read_record
+from quorate.hosts.agents.model.crashes import CRASHES, CrashRecord, read_record
 from tests.chaos.virtual.poison import RUNS, Farm, Worker, real_wait, work
 
 KINDS = (*RUNS, "message", "handler", "reminder", "start")

@@ -18,8 +18,8 @@ from quorate.chaos.virtual.endurance import (
     come_and_go,
     growth,
 )
-from quorate.core.group.claims import Claim
-from quorate.hosts.host import Host
+from quorate.core.coordination.claims import Claim
+from quorate.hosts.node.host import Host
 
 HISTORIES = {"log", "events"}
 """Of a fixed length, which is not reached here."""

@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.health import report
+from quorate.hosts.node.health import report
 from tests.chaos.virtual.owners import block
 from tests.consistency.store.sides import rejoin
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from quorate import Agent
 from quorate.core.errors import QuorateError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 
 

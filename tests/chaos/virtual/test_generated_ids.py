@@ -20,7 +20,7 @@ from quorate.core.group import request_id_release
 from quorate.core.group.request_id_release import RequestTracker
 from quorate.core.machine import ops
 from quorate.core.machine import request_ids as group_ids
-from quorate.hosts.health import report
+from quorate.hosts.node.health import report
 
 Call = Callable[..., Awaitable[Any]]
 

@@ -9,7 +9,7 @@ import pytest
 from quorate import MembershipRefused, NotFound
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.group.command_versions import COMMANDS, CommandVersions
-from quorate.hosts.runtime.runtime import Runtime
+from quorate.hosts.node.runtime.runtime import Runtime
 from tests.chaos.virtual.support import FAST, run, run_seeded
 
 

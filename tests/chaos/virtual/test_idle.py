@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import quorate
-from quorate.core.group import lease_keeper
+from quorate.core.coordination import lease_keeper
 from tests.chaos.virtual.support import sent_by_leader, started
 
 HOSTS = 12

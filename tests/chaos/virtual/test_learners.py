@@ -11,7 +11,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.ring.placement import partition_of, point, ranking
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.hosts.agents.state.keys import STORE, scope_of
-from quorate.hosts.stores.stores import Stores
+from quorate.hosts.node.stores.stores import Stores
 from tests.async_tests import run_test
 from tests.scenarios import FAST
 

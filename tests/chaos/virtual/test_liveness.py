@@ -13,8 +13,8 @@ from quorate.chaos.virtual.liveness.checker import Call, Checker
 from quorate.chaos.virtual.liveness.configuration import Conditions, draw_options
 from quorate.chaos.virtual.liveness.faults import FAULTS
 from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.core.coordination.lease_keeper import LeaseKeeper
 from quorate.core.errors import UsageError
-from quorate.core.group.lease_keeper import LeaseKeeper
 from quorate.core.group.rpc import KEEPALIVE, PeerRpc
 from quorate.core.wire.relay import Relay
 

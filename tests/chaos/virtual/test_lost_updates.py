@@ -6,7 +6,7 @@ from quorate.chaos.virtual import backups
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.ring.repair_schedule import RepairSchedule
 from quorate.core.errors import SessionLost, Unavailable
-from quorate.hosts.backup.handler import BackupHandler
+from quorate.hosts.node.runtime.backup_handler import BackupHandler
 from tests.chaos.virtual.rollbacks import Hosts
 
 

@@ -11,7 +11,7 @@ from quorate import MembershipRefused, QuorateError, Unavailable
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.raft.elections import Elections
 from quorate.core.raft.membership import Membership
-from quorate.hosts.runtime import runtime
+from quorate.hosts.node.runtime import runtime
 from tests.chaos.virtual.support import run, run_seeded
 from tests.core.raft.contracts.quorate_engine import QuorateCluster
 

@@ -11,10 +11,10 @@ from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.group.subject import GroupSubject
 from quorate.chaos.virtual.run import Run
 from quorate.chaos.virtual.workload import subject_for
+from quorate.core.coordination.claims import Claim
+from quorate.core.coordination.leases import Lease
 from quorate.core.errors import NotCommitted
-from quorate.core.group.claims import Claim
-from quorate.core.group.leases import Lease
-from quorate.hosts.agents.api.agents import Agents
+from quorate.hosts.api.agents import Agents
 
 SEEDS_MAX = 20
 

@@ -30,7 +30,7 @@ TIMERS = {"heartbeat_s": 1.0, "election_min_s": 4.0, "election_max_s": 8.0, "tim
 SHORTENED = {
     "core.group.request_id_expiry.KEPT_S": 30.0,
     "hosts.topics.deletion.REMEMBERED_MS": 30_000,
-    "hosts.agents.api.agents.PROXIES_KEPT": 2,
+    "hosts.api.agents.PROXIES_KEPT": 2,
     "hosts.agents.directory.directory.ENDED_RECORDS_MAX": 2,
     "hosts.agents.ownership.ownership.REASONS_KEPT": 2,
     "consistency.store.tombstones.PASS_S": 20.0,

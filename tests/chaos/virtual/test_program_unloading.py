@@ -23,12 +23,12 @@ from quorate.chaos.virtual.programs import simulation
 from quorate.chaos.virtual.programs.history import History
 from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
 from quorate.chaos.virtual.programs.syntax import Sender
-from quorate.hosts.agents.runs import steps, waits
-from quorate.hosts.agents.runs.doubtful_steps import DoubtfulSteps
-from quorate.hosts.agents.runs.journal import Journal
-from quorate.hosts.agents.runs.local_runs import LocalRuns
-from quorate.hosts.agents.runs.replay.body import Body
-from quorate.hosts.agents.runs.step_runner import RunningStep
+from quorate.hosts.runs import steps, waits
+from quorate.hosts.runs.doubtful_steps import DoubtfulSteps
+from quorate.hosts.runs.journal import Journal
+from quorate.hosts.runs.local_runs import LocalRuns
+from quorate.hosts.runs.replay.body import Body
+from quorate.hosts.runs.step_runner import RunningStep
 
 DEFAULT_SEEDS = "0:500" if os.environ.get("QUORATE_SOAK") else "0:20"
 FIRST_SEED, END_SEED = map(int, os.environ.get("QUORATE_PROGRAMS", DEFAULT_SEEDS).split(":"))

@@ -15,7 +15,7 @@ from quorate.chaos.virtual.programs.checker import PROMISES
 from quorate.chaos.virtual.programs.generate import ADDED_FEATURES, BODY_CALLS, STEP_CALLS, generate
 from quorate.chaos.virtual.programs.printer import listing
 from quorate.chaos.virtual.programs.simulation import Options, draw_setup, run_batch
-from quorate.hosts.agents.runs import step_runner
+from quorate.hosts.runs import step_runner
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))
 FIRST_BATCHES = range(0, 100, 4 if SOAK else 20)

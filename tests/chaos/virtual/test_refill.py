@@ -10,7 +10,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.merkle.exchange import Exchange
 from quorate.consistency.replica.outgoing import UpdateSender
-from quorate.hosts.health.readiness import not_ready_reason
+from quorate.hosts.node.health.readiness import not_ready_reason
 from tests.chaos.virtual.owners import KEYS, block, increment
 from tests.consistency.store.sides import isolate, key_owned, rejoin, running
 from tests.scenarios import FAST, run_scenario

@@ -17,9 +17,9 @@ from quorate import OutcomeUnknown, QuorateError, Refused, Unavailable, WrongTyp
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store import request_ids
 from quorate.consistency.store.request_ids import RequestIds
+from quorate.core.coordination.txn import Then, get, put
 from quorate.core.group import request_id_expiry
 from quorate.core.group.idempotency import key_of
-from quorate.core.group.txn import Then, get, put
 from tests.chaos.virtual.support import FAST, run, run_seeded
 
 

@@ -5,7 +5,7 @@ import pytest
 from quorate import Host, NoLeader
 from quorate.hosts.cli.parser import parse
 from quorate.hosts.cli.settings import gather
-from quorate.hosts.datadir.folder import DataFolder
+from quorate.hosts.node.datadir.folder import DataFolder
 from tests.chaos.virtual.rollbacks import Hosts
 
 

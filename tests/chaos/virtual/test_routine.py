@@ -10,11 +10,11 @@ from quorate.chaos.virtual.nemesis import FaultSpec
 from quorate.chaos.virtual.routine.operations import OPERATIONS
 from quorate.chaos.virtual.routine.subject import draw_options
 from quorate.chaos.virtual.seeds import BatchOptions
+from quorate.core.coordination.kv import KV
 from quorate.core.errors import Timeout
-from quorate.core.group.kv import KV
-from quorate.hosts.health import status
+from quorate.hosts.node.health import status
+from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.queues.handler_runner import Worker
-from quorate.hosts.runtime.runtime import Runtime
 
 BATCH = BatchOptions(("routine",))
 SEEDS = range(30 if os.environ.get("QUORATE_SOAK") else 1)

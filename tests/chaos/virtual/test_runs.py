@@ -15,10 +15,10 @@ from quorate.chaos.mutants.mutant import Mutant
 from quorate.chaos.virtual.draw import draw
 from quorate.chaos.virtual.feature_subjects import RunsSubject
 from quorate.chaos.virtual.run import Run
-from quorate.core import codec
-from tests.core.group.guards.hosts import cut_off, heal
-from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.scripted import Scripted, play
+from quorate.core.values import codec
+from tests.core.coordination.guards.hosts import cut_off, heal
+from tests.hosts.runs.hosts import pause
+from tests.hosts.runs.scripted import Scripted, play
 
 MUTANTS = virtual_mutants("runs")
 

@@ -10,7 +10,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.world import World
-from quorate.hosts.agents.runs.local_runs import LocalRuns
+from quorate.hosts.runs.local_runs import LocalRuns
 
 RUNS, AGENTS = (142, 12) if os.environ.get("QUORATE_SOAK") else (36, 6)
 SEEDS = range(10 if os.environ.get("QUORATE_SOAK") else 1)

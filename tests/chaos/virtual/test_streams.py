@@ -16,7 +16,7 @@ import pytest
 from quorate import Agent
 from quorate.chaos.mutants.mutant import Mutant
 from quorate.core.errors import QuorateError, Unavailable
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from tests.chaos.virtual.scenarios import cluster, followers, run_on_host
 from tests.chaos.virtual.scripted_mutants import STREAMS
 

@@ -10,7 +10,7 @@ import quorate
 from quorate.chaos.virtual import time_skip
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.chaos.virtual.time import EventQueue
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 pytestmark = pytest.mark.runner(run=run)
 

@@ -10,9 +10,9 @@ import pytest
 import quorate
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.cluster_fixture import VirtualRun
-from quorate.core.group.leases import Lease
+from quorate.core.coordination.leases import Lease
 from quorate.hosts.agents.directory.host_lease import HostLease
-from quorate.hosts.pytest_plugin import FAST
+from quorate.hosts.testing.pytest_plugin import FAST
 
 
 class Cart(quorate.Agent):

@@ -17,7 +17,7 @@ from quorate.chaos.workloads.catalogue import WORKLOADS
 from quorate.chaos.workloads.workload import Workload
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.core.errors import Unavailable
-from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.api.agent import Agent
 
 
 def report_of(name, slowdown=4.0):

@@ -12,7 +12,7 @@ import pytest
 
 import quorate
 from tests.chaos.virtual.poison import Farm, real_wait
-from tests.hosts.operate.failures import failures as failures
+from tests.hosts.node.operate.failures import failures as failures
 
 RETRY = quorate.Retry(3, delay=0.2)
 LIMIT_S = 8

@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import quorate
-from quorate.core.retry import Retry, backoff_s
-from quorate.core.retry_policy import RETRY_AFTER_MIN_S, after_failure
+from quorate.core.calls.retry import Retry, backoff_s
+from quorate.core.calls.retry_policy import RETRY_AFTER_MIN_S, after_failure
+from quorate.hosts.agents.model.durable_message import retry_fields
 from quorate.hosts.agents.reminders.retries import stored_retry
-from quorate.hosts.model.durable_message import retry_fields
 
 RETRY = Retry(3, delay=1, delay_max=60)
 OPEN = quorate.BreakerOpen("open", retry_after=7)

@@ -6,15 +6,15 @@ from contextvars import ContextVar
 import pytest
 
 import quorate
-from quorate.hosts.agents.runs.executor import LiveExecutor
-from quorate.hosts.agents.runs.journal import Journal
-from quorate.hosts.agents.runs.rows import FAILED
+from quorate.hosts.runs.executor import LiveExecutor
+from quorate.hosts.runs.journal import Journal
+from quorate.hosts.runs.rows import FAILED
 from tests.combined.attempts.support import (
     handle_a_failed_task_group,
     is_cancelled_after_a_task_group,
 )
-from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.scripted import EFFECTS, Scripted, fail, play, step, take_back
+from tests.hosts.runs.hosts import pause
+from tests.hosts.runs.scripted import EFFECTS, Scripted, fail, play, step, take_back
 
 pytestmark = pytest.mark.runner(1, run=play)
 

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.core.admission import Admission
+from quorate.core.calls.admission import Admission
 from quorate.hosts.agents.messaging.breakers import Breakers
 from tests.combined.overload.load import (
     Worker,

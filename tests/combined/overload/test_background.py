@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.core import background_calls
+from quorate.core.calls import background_calls
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.thread_pools import Pool

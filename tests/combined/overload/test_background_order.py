@@ -10,12 +10,12 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import run
-from quorate.core.background_calls import begin_background
+from quorate.core.calls.background_calls import begin_background
 from quorate.hosts.agents.activation import mailbox
 from quorate.hosts.agents.messaging.call_deadlines import CallDeadlines
 from quorate.hosts.agents.messaging.routing import MessageRouter
-from quorate.hosts.model import message
-from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.agents.model import message
+from quorate.hosts.agents.model.envelope import encode_call
 from tests.combined.overload.load import cluster_of, counted, offer, outcome
 from tests.combined.overload.test_clients import NarrowClient
 

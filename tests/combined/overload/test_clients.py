@@ -7,10 +7,10 @@ from itertools import count
 import pytest
 
 from quorate.chaos.virtual.cluster import run
-from quorate.hosts.admin.rpc.connection import CallHandler
+from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import pack, unpack
-from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.server.rpc.connection import CallHandler
 from tests.combined.overload.load import Worker, cluster_of, counted, offer
 
 REPLY_BYTES, CAPACITY, TIMEOUT_S = 200_000, 10, 5

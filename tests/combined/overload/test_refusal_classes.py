@@ -8,11 +8,11 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import run
 from quorate.consistency.store.writes import Writes
-from quorate.core import codec
 from quorate.core.overload_errors import IS_TIMEOUT, BreakerTimeout, MailboxTimeout, OverloadTimeout
-from quorate.hosts.admin.problems import problem
+from quorate.core.values import codec
+from quorate.hosts.agents.model.envelope import error_of, error_parts
 from quorate.hosts.client.values import pack, unpack
-from quorate.hosts.model.envelope import error_of, error_parts
+from quorate.hosts.operations.problems import problem
 from tests.combined.overload.load import Worker, cluster_of
 
 PLAIN = {OverloadTimeout: quorate.Overloaded, BreakerTimeout: quorate.BreakerOpen}

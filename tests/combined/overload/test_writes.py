@@ -13,7 +13,7 @@ from quorate.core.group import admission, proposer
 from quorate.core.group.pending import Pending
 from quorate.core.group.send_window import SendWindow
 from quorate.core.wire import pacer
-from quorate.hosts.stalls import leader_check
+from quorate.hosts.node.stalls import leader_check
 from tests.combined.overload.load import (
     Worker,
     at_once,

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 import quorate
-from tests.core.group.guards.hosts import now
-from tests.hosts.agents.runs.hosts import pause
+from tests.core.coordination.guards.hosts import now
+from tests.hosts.runs.hosts import pause
 
 
 class Participant(quorate.Agent):

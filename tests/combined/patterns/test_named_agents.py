@@ -9,8 +9,8 @@ import pytest
 
 import quorate
 from quorate.ai import Chat
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.models import PARROT
+from tests.hosts.runs.hosts import pause
 
 pytestmark = pytest.mark.quorate(hosts=3, virtual=True)
 

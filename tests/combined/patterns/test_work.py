@@ -4,8 +4,8 @@ import asyncio
 from collections import Counter
 
 import quorate
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import Part, on_three_hosts
+from tests.hosts.runs.hosts import pause
 
 
 @on_three_hosts

@@ -5,7 +5,7 @@ from collections import defaultdict
 from dataclasses import replace
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 DAY_S = 86_400
 

@@ -7,11 +7,11 @@ import pytest
 import quorate
 from quorate.core.group.cluster_time import ClusterTime
 from quorate.core.group.group import Group
-from quorate.hosts.agents.runs import retention, waits
-from quorate.hosts.agents.runs.rows import RUNS, STEPS
 from quorate.hosts.queues.job_service import Jobs
+from quorate.hosts.runs import retention, waits
+from quorate.hosts.runs.rows import RUNS, STEPS
 from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 DURATION_S = 16

@@ -3,7 +3,7 @@
 import asyncio
 
 import quorate
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause
 
 
 class Alarm(quorate.Agent):

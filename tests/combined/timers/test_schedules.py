@@ -6,10 +6,10 @@ from itertools import pairwise
 import pytest
 
 import quorate
-from quorate.hosts.agents.runs import cron, schedule_times
-from quorate.hosts.agents.runs.schedule_times import Now, ScheduleRow
+from quorate.hosts.runs import cron, schedule_times
+from quorate.hosts.runs.schedule_times import Now, ScheduleRow
 from tests.combined.timers.hosts import DAY_S, FAULTS, SkewedCluster
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 EVERY_TWO_SECONDS = "*/2 * * * * *"

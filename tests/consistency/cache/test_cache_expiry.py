@@ -15,7 +15,7 @@ from quorate.consistency.cache.records import (
     encode_failure,
     encode_flight,
 )
-from quorate.core.codec import encode_value
+from quorate.core.values.codec import encode_value
 from tests.consistency.cache.support import CacheHosts, Work, run_with_caches
 
 pytestmark = pytest.mark.runner(run=run_with_caches)

@@ -14,7 +14,7 @@ from typing import Any
 
 from quorate.consistency.crdt import decode, new
 from quorate.consistency.crdt.base import Crdt
-from quorate.core.codec import dumps, loads
+from quorate.core.values.codec import dumps, loads
 
 ACTORS = [(1 << 52) + 12345, (1 << 51) + 777, (1 << 50) + 99]
 OPS: dict[str, Callable[[int], tuple[str, list[Any]]]] = {

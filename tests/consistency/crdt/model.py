@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorate.core.codec import encode_value
+from quorate.core.values.codec import encode_value
 
 Id = tuple[int, int]
 CODES = ["", "g_counter", "pn_counter", "g_set", "two_phase_set", "or_set", "lww_register"]

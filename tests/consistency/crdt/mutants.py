@@ -16,7 +16,7 @@ from quorate.consistency.crdt.positions import Place, between
 from quorate.consistency.crdt.registers import EwFlag, LwwRegister, MvRegister
 from quorate.consistency.crdt.sequences import Sequence
 from quorate.consistency.crdt.sets import GSet, OrSet, TwoPhaseSet
-from quorate.core.codec import decode_value
+from quorate.core.values.codec import decode_value
 
 
 class LwwWithoutTieBreak(LwwRegister):

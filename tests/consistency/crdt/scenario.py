@@ -13,8 +13,8 @@ from typing import Any
 from quorate.consistency.crdt.base import BY_KIND, Crdt
 from quorate.consistency.crdt.delta_chunks import START, Place, portion
 from quorate.consistency.versions.context import CausalContext
-from quorate.core.codec import dumps, loads
 from quorate.core.errors import UsageError
+from quorate.core.values.codec import dumps, loads
 from tests.consistency.crdt.model import COUNTERS, Id, Model, seen
 
 Op = tuple[str, list[Any]]

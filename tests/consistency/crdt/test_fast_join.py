@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.consistency import crdt
-from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.values import codec
 
 STEPS = st.lists(
     st.tuples(

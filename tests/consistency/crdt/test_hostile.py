@@ -12,8 +12,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from quorate.consistency.crdt import KINDS, decode, new
-from quorate.core.codec import Malformed, dumps, loads
 from quorate.core.errors import Unreadable, UsageError
+from quorate.core.values.codec import Malformed, dumps, loads
 from tests.consistency.crdt.scenario import Scenario, real
 
 SOAK = bool(os.environ.get("QUORATE_SOAK"))

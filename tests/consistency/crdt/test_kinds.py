@@ -8,8 +8,8 @@ import pytest
 
 from quorate.consistency.crdt import KINDS, UnknownType, decode, new
 from quorate.consistency.crdt.base import BY_KIND, Crdt
-from quorate.core.codec import dumps, loads
 from quorate.core.errors import InvariantBroken, LimitExceeded, UsageError, WrongType
+from quorate.core.values.codec import dumps, loads
 
 A, B = 11, 22
 FIRST: dict[str, tuple[str, list[Any], Any]] = {

@@ -12,8 +12,8 @@ from quorate.consistency.crdt import decode, new, sequences
 from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.limits import PATH_LEVELS_MAX
 from quorate.consistency.crdt.positions import LEVEL
-from quorate.core.codec import dumps, loads
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.values.codec import dumps, loads
 from tests.consistency.crdt.mutants import scattered
 
 RUNS = st.tuples(st.integers(1, 6), st.booleans(), st.booleans())

@@ -17,8 +17,8 @@ from quorate.consistency.merkle.exchange import Exchange, ExchangeConfig, Report
 from quorate.consistency.merkle.ports import AbsorbResult, BucketRows
 from quorate.consistency.merkle.tree import BucketTree, key_digest
 from quorate.consistency.ring.placement import bucket_of, partition_of, point
-from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.values import codec
 
 SYNC_S = 0.001
 

@@ -9,7 +9,7 @@ import pytest
 from quorate.consistency.merkle.exchange import ExchangeConfig
 from quorate.consistency.merkle.initiator import Report
 from quorate.consistency.replica.definitions import StoreDef
-from quorate.core import codec
+from quorate.core.values import codec
 from tests.consistency.merkle.support import Split
 
 SMALL = ExchangeConfig(part_bytes=2_000)

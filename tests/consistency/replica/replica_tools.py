@@ -18,8 +18,8 @@ from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import LOG_TABLES, STATE_TABLES, StoreReplica
 from quorate.consistency.replica.states import KeyState, RegisterState
 from quorate.consistency.ring.placement import Ring
-from quorate.core import codec
 from quorate.core.storage.state_store import StateStore
+from quorate.core.values import codec
 
 DELAY_S = 0.001
 REBALANCER_MESSAGES = ("ae", "rescanned")

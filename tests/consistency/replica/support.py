@@ -10,9 +10,9 @@ from typing import Any
 from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.replica.hooks import ReplicaHooks
 from quorate.consistency.replica.replica import LOG_TABLES, STATE_TABLES, StoreReplica
-from quorate.core.clock import SystemClock
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.system.clock import SystemClock
 from tests.consistency.replica.replica_tools import value_of
 from tests.core.storage.storage_tools import ThreadInbox
 

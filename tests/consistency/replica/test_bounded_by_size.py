@@ -19,11 +19,11 @@ from quorate.consistency.replica.definitions import ReplicaConfig, StoreDef
 from quorate.consistency.replica.key_states import StateCache
 from quorate.consistency.replica.replica import StoreReplica
 from quorate.consistency.replica.states import CrdtState, flat
-from quorate.core import codec
 from quorate.core.errors import Stopped
+from quorate.core.values import codec
 from tests.consistency.merkle.support import Split
 from tests.consistency.replica.replica_tools import ReplicaCluster
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
 BUDGET_BYTES = 400_000

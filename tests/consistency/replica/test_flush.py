@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.core import codec
+from quorate.core.values import codec
 from tests.consistency.replica.replica_tools import ReplicaCluster
 from tests.consistency.replica.support import Opened, found_in
 

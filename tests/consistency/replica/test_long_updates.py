@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.consistency.replica.definitions import ReplicaConfig
-from quorate.core import codec
+from quorate.core.values import codec
 from tests.consistency.replica.replica_tools import ReplicaCluster
 
 SMALL = ReplicaConfig(

@@ -15,7 +15,7 @@ from quorate.consistency.replica.states import (
     state_of,
     state_on_disk,
 )
-from quorate.core import codec
+from quorate.core.values import codec
 from tests.consistency.replica.support import Opened
 
 KEPT = 50

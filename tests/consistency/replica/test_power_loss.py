@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage
 from quorate.core.storage.folder import DATA_FILE
+from quorate.core.values import codec
 from tests.consistency.replica.support import Opened, Values, found_in
 from tests.core.storage.crash_images import Moment, crash_images, record_commits
 

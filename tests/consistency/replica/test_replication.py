@@ -8,7 +8,7 @@ import pytest
 
 from quorate.consistency.replica import redo_log
 from quorate.consistency.versions.hlc import ClockAhead
-from quorate.core import codec
+from quorate.core.values import codec
 from tests.consistency.replica.replica_tools import ReplicaCluster
 
 

@@ -12,7 +12,7 @@ import pytest
 from quorate import Cluster, Host
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.core.wire.port_allocator import free_addresses
 from tests.scenarios import FAST, SCENARIO_S
 

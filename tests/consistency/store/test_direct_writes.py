@@ -12,7 +12,7 @@ from quorate import Host, UsageError, WrongType
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency import strong_plane
 from quorate.consistency.store.writes import Writes
-from quorate.core.group.kv import KV
+from quorate.core.coordination.kv import KV
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.reads import MachineReads
 from quorate.core.machine.timestamped_records import TimestampedRecords

@@ -12,7 +12,7 @@ from quorate.consistency.crdt.sets import OrSet
 from quorate.consistency.crdt.values import alike
 from quorate.consistency.replica.states import CrdtState
 from quorate.consistency.store.visible_state import view_of
-from quorate.core import codec
+from quorate.core.values import codec
 from tests.consistency.store.conftest import StoreCluster
 
 

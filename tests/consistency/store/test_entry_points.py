@@ -17,10 +17,10 @@ import quorate
 from quorate import Host, UsageError
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.store.rpc import packed, unpacked
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded
+from quorate.core.values import codec
 from tests.consistency.store.conftest import StoreCluster
-from tests.core.any_value import VALUES, comparable
+from tests.core.values.any_value import VALUES, comparable
 
 EXAMPLES = 300 if os.environ.get("QUORATE_SOAK") else 25
 EntryPoint = Callable[[Host, Host, str, Any], Awaitable[Any]]

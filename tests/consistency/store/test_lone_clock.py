@@ -4,7 +4,7 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.versions.hlc import ClockAhead
-from tests.hosts.agents.runs.hosts import set_clocks
+from tests.hosts.runs.hosts import set_clocks
 from tests.scenarios import FAST, run_scenario
 
 

@@ -21,8 +21,8 @@ from quorate.consistency.store.merge_functions import (
     counterexample,
     semantic_merge,
 )
-from quorate.core import codec
 from quorate.core.errors import UsageError
+from quorate.core.values import codec
 from tests.amounts import amount
 
 plain = st.recursive(

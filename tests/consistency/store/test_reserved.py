@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from quorate import UsageError
-from quorate.core.group import guard_and_barrier_rows, namespaces
+from quorate.core.coordination import guard_and_barrier_rows
+from quorate.core.group import namespaces
 from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.client import AdminClient, Problem
 from tests.consistency.store.sides import running
-from tests.hosts.admin.real_hosts import served
+from tests.hosts.server.real_hosts import served
 from tests.scenarios import run_real, run_scenario
 
 

@@ -11,7 +11,7 @@ from quorate import ForgedToken, StaleReplica, UsageError
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.session import Session
-from quorate.core.codec import encode_value
+from quorate.core.values.codec import encode_value
 from tests.consistency.store.conftest import StoreCluster, cut, everywhere, heal, until
 from tests.scenarios import FAST, run_scenario
 

@@ -12,8 +12,8 @@ from quorate.consistency.store.tokens import (
     TokenSigner,
     key_of_secret,
 )
-from quorate.core import codec
 from quorate.core.errors import ForgedToken, LimitExceeded
+from quorate.core.values import codec
 
 KEY = bytes(range(KEY_BYTES))
 PAST = Past({7: 12, 3: 5}, 99, 1 << 60)

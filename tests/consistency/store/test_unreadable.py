@@ -15,8 +15,8 @@ import pytest
 
 from quorate import Host, Unreadable
 from quorate.consistency.crdt import values as crdt_values
-from quorate.core import codec
-from tests.core.any_value import comparable, nested
+from quorate.core.values import codec
+from tests.core.values.any_value import comparable, nested
 from tests.scenarios import run_real
 
 READ = {

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.consistency.versions.context import CausalContext, common, without
-from quorate.core.codec import Malformed, dumps, loads
+from quorate.core.values.codec import Malformed, dumps, loads
 from tests.amounts import amount
 
 INTERVALS = st.lists(

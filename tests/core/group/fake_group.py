@@ -12,16 +12,16 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.bench.guard.virtual_loop import LoopClock
-from quorate.core.group.claims import Claims
+from quorate.core.coordination.claims import Claims
+from quorate.core.coordination.elections import Election
+from quorate.core.coordination.kv import KV
+from quorate.core.coordination.lease_keeper import LeaseKeeper
+from quorate.core.coordination.leases import Leases
+from quorate.core.coordination.locks import Lock
+from quorate.core.coordination.name_registry import Registry
 from quorate.core.group.divergence import DIGEST, DigestExchange
-from quorate.core.group.elections import Election
 from quorate.core.group.group import Group
-from quorate.core.group.kv import KV
-from quorate.core.group.lease_keeper import LeaseKeeper
-from quorate.core.group.leases import Leases
-from quorate.core.group.locks import Lock
 from quorate.core.group.loop_guard import LoopGuard
-from quorate.core.group.name_registry import Registry
 from quorate.core.group.time_keeper import TimeKeeper
 from quorate.core.machine.machine import Machine
 from quorate.core.raft.reject_reasons import Refusal

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorate.bench.guard.count import WorkCounter
-from quorate.core.prefix_index import PrefixIndex
+from quorate.core.structures.prefix_index import PrefixIndex
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 

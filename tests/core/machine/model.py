@@ -11,8 +11,8 @@ from copy import deepcopy
 from fractions import Fraction
 from typing import Any
 
-from quorate.core import codec
 from quorate.core.machine import ops
+from quorate.core.values import codec
 
 SIGNS = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt}
 

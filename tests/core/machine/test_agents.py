@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, NameTaken, StillHeld, UsageError
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits, results
 from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.records import Reminder
+from quorate.core.values import codec
 from tests.core.machine.agent_tools import (
     ANN,
     BOB,

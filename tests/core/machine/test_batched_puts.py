@@ -8,13 +8,13 @@ from random import Random
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.core.machine import commands, limits, machine, sessions
 from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.timestamped_records import TimestampedRecords
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.values import codec
 from tests.core.machine.dict_store import DictStore
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.workload import random_command

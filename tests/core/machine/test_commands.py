@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.core import codec
 from quorate.core.errors import InvariantBroken, LimitExceeded, UsageError
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits, ops, results
 from quorate.core.machine.commands import UnsupportedCommand
+from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.properties import random_log
 

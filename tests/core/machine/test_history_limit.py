@@ -4,7 +4,6 @@ from random import Random
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.errors import Compacted
 from quorate.core.machine import commands as c
 from quorate.core.machine import watch_history
@@ -13,6 +12,7 @@ from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import EVENTS, META
 from quorate.core.machine.watch_history import LIMIT_KEY, LIMIT_NAMESPACE, EventLog
 from quorate.core.machine.write_batch import STEPS, TOPICS
+from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness, replay
 
 KIB = 1024

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits
 from quorate.core.machine.jobs import job_commands as jc
@@ -15,6 +14,7 @@ from quorate.core.machine.jobs.job_rows import STATUSES, JobRow
 from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.results import JOBS_MOVED
 from quorate.core.machine.store import JOBS
+from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness
 from tests.inspection import kv_count
 

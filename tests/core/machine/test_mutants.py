@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.machine import lease_attachments, write_batch
 from quorate.core.machine.locks import LockQueue, LockTable
 from quorate.core.machine.machine import Applied, Machine
 from quorate.core.machine.watch_history import EventLog
+from quorate.core.values import codec
 from tests.core.machine import properties
 from tests.core.machine.model_support import check_model
 

@@ -10,13 +10,13 @@ from random import Random
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.machine import commands as c
 from quorate.core.machine.agents import agent_commands as a
 from quorate.core.machine.machine import META_KEY, Machine
 from quorate.core.machine.store import AGENT_ROWS, AGENTS, META, TABLES
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.values import codec
 from tests.core.machine.agent_workload import random_agent
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.properties import Workload, any_command, random_log

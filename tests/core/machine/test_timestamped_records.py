@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, Refused, UsageError
 from quorate.core.machine import commands as c
 from quorate.core.machine import limits, results
@@ -18,6 +17,7 @@ from quorate.core.machine.timestamped_records import (
     encode_stamped,
     read_stamped,
 )
+from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness
 
 NS = "s:carts"

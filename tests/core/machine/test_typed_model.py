@@ -5,11 +5,11 @@ from random import Random
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.machine import commands as c
 from quorate.core.machine import compares, ops, request_ids, txn
 from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
+from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness
 from tests.core.machine.model import Model
 from tests.core.machine.model_support import assert_same_state

@@ -5,12 +5,12 @@ from __future__ import annotations
 from random import Random
 
 from quorate.bench.guard.count import WorkCounter
-from quorate.core import codec
 from quorate.core.machine import commands as c
 from quorate.core.machine import locks as queues
 from quorate.core.machine.commands import Command
 from quorate.core.machine.locks import LockQueue, decode
 from quorate.core.machine.records import Claimant
+from quorate.core.values import codec
 from tests.core.machine.harness import MachineHarness
 
 AS_RELEASED = "d41275688f1e0c2abd689a4e610469f7"

@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.core.codec import Malformed
 from quorate.core.raft.entries import batches_of, pack_batches
+from quorate.core.values.codec import Malformed
 
 
 @pytest.mark.parametrize("size", [0, 23, 24, 255, 256, 65_535, 65_536])

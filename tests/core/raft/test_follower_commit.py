@@ -11,7 +11,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.raft.follower import Follower
 from quorate.core.raft.leader import Leadership
 from tests.core.raft.mutation import edit_method
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
 

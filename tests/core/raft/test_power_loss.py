@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.store import TABLES as MACHINE_TABLES
@@ -24,6 +23,7 @@ from quorate.core.raft.journal import TABLES, Journal
 from quorate.core.storage.folder import DATA_FILE
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.state_store import StateStore
+from quorate.core.values import codec
 from tests.core.storage.crash_images import CrashImage, Moment, crash_images, record_commits
 from tests.core.storage.storage_tools import ThreadInbox
 

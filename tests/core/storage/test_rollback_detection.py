@@ -7,10 +7,10 @@ import time
 
 import pytest
 
-from quorate.core import platform
 from quorate.core.errors import CorruptStorage, StorageFull
 from quorate.core.storage.redo_engine import RedoEngine
 from quorate.core.storage.rollback_detection import KEY, RollbackDetector
+from quorate.core.system import platform
 
 TICK_S = 0.012
 """File times advance in steps of up to 10 ms."""

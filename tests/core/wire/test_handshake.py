@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from quorate.core import codec
 from quorate.core.errors import ConfigError
+from quorate.core.values import codec
 from quorate.core.wire.auth import Auth, NoAuth, SharedSecret, prove
 from quorate.core.wire.handshake import (
     TABLE,

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.core.wire import WireLimits
 from quorate.core.wire.frames import (
     FROM_DIALLER,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.core.wire import NoAuth, SharedSecret, WireLimits
 from quorate.core.wire.frames import (
     Kind,

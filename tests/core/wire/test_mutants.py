@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.core.wire import (
     Lane,
     ProtocolError,
@@ -26,7 +26,7 @@ from quorate.core.wire import (
     send_queues,
 )
 from quorate.core.wire import inbound as reception
-from tests.core import test_codec
+from tests.core.values import test_codec
 from tests.core.wire import (
     hosts,
     test_frames,

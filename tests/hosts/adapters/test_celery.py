@@ -12,7 +12,7 @@ from quorate.hosts.adapters.celery.client_connection import parse
 from quorate.hosts.adapters.celery.consumers import JobConsumer, decide
 from quorate.hosts.queues.broker_api import fresh_for_s, was_delivered_before
 from quorate.hosts.queues.capacity import Capacity
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 TTL_S = 2

@@ -12,10 +12,10 @@ import pytest
 import quorate
 from quorate import AgentError, UsageError
 from quorate.hosts.agents.activation.thread_pools import Pools
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.model.blocking import PoolOptions
-from quorate.hosts.model.classes import AgentBaseTypes, Classes
+from quorate.hosts.agents.model.blocking import PoolOptions
+from quorate.hosts.agents.model.classes import AgentBaseTypes, Classes
+from quorate.hosts.api.agent import Agent
 from tests.hosts.agents.conftest import AgentCluster
 from tests.scenarios import run_real
 

@@ -17,7 +17,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.hosts.model.context import AgentSettings
+from quorate.hosts.agents.model.context import AgentSettings
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Circle, Patient, Scribe, Shop, Small
 

@@ -6,8 +6,8 @@ import pytest
 
 import quorate
 from quorate.hosts.agents.directory.directory import Directory
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, on_three_hosts, with_and_without_bug
+from tests.hosts.runs.hosts import pause
 
 
 class Entity(quorate.Agent):

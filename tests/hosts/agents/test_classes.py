@@ -11,8 +11,8 @@ import pytest
 import quorate
 from quorate.core.errors import UnknownClass, UsageError
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.model import classes as checked
-from quorate.hosts.model.classes import AgentBaseTypes, AgentClass, Classes
+from quorate.hosts.agents.model import classes as checked
+from quorate.hosts.agents.model.classes import AgentBaseTypes, AgentClass, Classes
 
 BASE = AgentBaseTypes(quorate.Agent, AgentProxy)
 

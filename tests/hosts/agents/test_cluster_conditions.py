@@ -11,7 +11,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.faults import slow_disk
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 FAULT_S = 8.0
 LINK_BYTES_PER_S = 300_000

@@ -13,13 +13,13 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.activations import Activations
-from quorate.hosts.agents.api.agents import Agents
 from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.rules import HealthHistory
 from quorate.hosts.agents.messaging import deadlocks, inbox
 from quorate.hosts.agents.migration import quiesce
-from quorate.hosts.model.lifecycle import LifecycleEvent
-from tests.hosts.agents.runs.hosts import pause
+from quorate.hosts.agents.model.lifecycle import LifecycleEvent
+from quorate.hosts.api.agents import Agents
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import HealthCheck, given, seed, settings
 
 from quorate import AgentError, UsageError
-from quorate.core import codec
-from quorate.core.value_checks import VALUE_DEPTH_MAX
-from tests.core.any_value import VALUES, comparable
+from quorate.core.values import codec
+from quorate.core.values.value_checks import VALUE_DEPTH_MAX
+from tests.core.values.any_value import VALUES, comparable
 from tests.hosts.agents.conftest import AgentCluster
 from tests.hosts.agents.sample_agents import Keeper
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from quorate.core import errors
 from quorate.core.errors import AgentError, LimitExceeded, Moved, UsageError
-from quorate.hosts.model import envelope as wire
+from quorate.hosts.agents.model import envelope as wire
 
 ASK: list[Any] = [wire.ASK, 7, "cart", 3, "add", b"\x81\x80", "", 0, [], 5000, None]
 GOOD = [

@@ -15,11 +15,11 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core import codec
-from quorate.hosts.model.envelope import error_of, error_parts
+from quorate.core.values import codec
+from quorate.hosts.agents.model.envelope import error_of, error_parts
 from quorate.hosts.user_code import remote_errors
 from quorate.hosts.user_code.failures import as_agent_error
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -10,12 +10,12 @@ import quorate
 from quorate import Retry, Supervisor
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.agents.api.supervisor import Keeper
 from quorate.hosts.agents.health.restarts import Restarts
+from quorate.hosts.agents.model import failed_starts
+from quorate.hosts.agents.model.envelope import error_of, error_parts
 from quorate.hosts.agents.placement import failover
-from quorate.hosts.model import failed_starts
-from quorate.hosts.model.envelope import error_of, error_parts
-from tests.hosts.agents.runs.hosts import pause
+from quorate.hosts.api.supervisor import Keeper
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

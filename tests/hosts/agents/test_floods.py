@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc.connection import CallHandler
 from quorate.hosts.agents.activation.flood import FloodDetector
+from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import pack
-from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.server.rpc.connection import CallHandler
 from tests.combined.overload.load import cluster_of
 
 sleep = asyncio.sleep  # tidy-ok: in virtual time

@@ -15,7 +15,7 @@ from quorate import Host
 from quorate.core.errors import OutcomeUnknown
 from quorate.core.wire.limits import Lane
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher, Row
-from quorate.hosts.model import envelope as wire
+from quorate.hosts.agents.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Keeper, Scribe
 

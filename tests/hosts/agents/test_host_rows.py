@@ -1,6 +1,6 @@
 """The records that hosts publish about themselves can be read by other versions."""
 
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.hosts.agents.directory.hosts import HostRow, read_row, row_value
 
 ROW = HostRow("a", 7, 1, {"zone": "x"}, {"cpu": 2.0}, {"shop": 1}, draining=False)

@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core import time_slicing
+from quorate.core.system import time_slicing
 from quorate.hosts.agents.activation.activation import Activation
 
 AGENTS, SLICE = 120, 4

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import InvariantBroken
-from quorate.hosts.model.lifecycle import TABLE, LifecycleEvent, Status, next_status
+from quorate.hosts.agents.model.lifecycle import TABLE, LifecycleEvent, Status, next_status
 
 S, H = Status, LifecycleEvent
 

@@ -8,12 +8,12 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import NotFound
-from quorate.hosts.admin.rpc import agents as rpc
+from quorate.hosts.agents.model import durable_message
 from quorate.hosts.agents.reminders.stored_dead_letters import StoredDeadLetters
-from quorate.hosts.api import agents as http
-from quorate.hosts.model import durable_message
+from quorate.hosts.operations import agents as http
+from quorate.hosts.server.rpc import agents as rpc
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 LETTERS = 600
 
@@ -92,7 +92,7 @@ async def test_dead_letters_of_stopped_agents_count_to_their_class(monkeypatch, 
     ("bug", "test", "arguments"),
     [
         (
-            ("quorate.hosts.agents.components.SLICE_ITEMS_MAX", 10_000),
+            ("quorate.hosts.node.engine.components.SLICE_ITEMS_MAX", 10_000),
             test_listing_dead_letters_yields_to_the_event_loop,
             {"entry": "client"},
         ),

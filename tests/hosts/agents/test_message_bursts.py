@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.error_logging import FailureLog
+from quorate.core.telemetry.error_logging import FailureLog
 from quorate.hosts.agents.activation import mailbox
 from quorate.hosts.agents.messaging import (
     envelope_batcher,
@@ -16,8 +16,8 @@ from quorate.hosts.agents.messaging import (
     routing,
 )
 from quorate.hosts.agents.messaging.inbox import Inbox
-from quorate.hosts.model import envelope as wire
-from quorate.hosts.model.hooks import AgentHooks
+from quorate.hosts.agents.model import envelope as wire
+from quorate.hosts.agents.model.hooks import AgentHooks
 from tests.async_tests import run_test
 
 handled = []

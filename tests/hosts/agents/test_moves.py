@@ -8,8 +8,8 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentNotFound, NotFound, UsageError
-from quorate.hosts.agents.api import peer_requests
 from quorate.hosts.agents.migration import source
+from quorate.hosts.api import peer_requests
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Scribe, Shop
 from tests.scenarios import FAST, SCENARIO_S, run_scenario

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.hosts.model import names
+from quorate.hosts.agents.model import names
 
 
 @pytest.mark.parametrize("name", ["cart:user:7", "a", "chat/ünïcode", "x" * 256, "with space"])

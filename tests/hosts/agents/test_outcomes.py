@@ -11,14 +11,14 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.error_logging import PersistentErrors
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.coordination.guard_and_barrier_rows import Rows
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.group.guard_and_barrier_rows import Rows
-from quorate.core.retry import OutcomeTracker
+from quorate.core.telemetry.error_logging import PersistentErrors
 from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.queues.request_retries import with_retries
 from tests.hosts.agents.conftest import AgentCluster, until
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -5,7 +5,7 @@ import asyncio
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.activation.yielding import TurnGate
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorate.hosts.agents.activation.priority_mailbox import IN_A_ROW, PriorityMailbox
-from quorate.hosts.model.message import Message
+from quorate.hosts.agents.model.message import Message
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Scribe
 

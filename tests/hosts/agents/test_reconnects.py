@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.agents.messaging.envelope_batcher import RECONNECT_S, EnvelopeBatcher
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 
 class Echo(quorate.Agent):

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group import txn as dsl
+from quorate.core.coordination import txn as dsl
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.outbox import Outbox
 

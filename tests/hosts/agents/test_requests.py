@@ -10,8 +10,8 @@ import pytest
 from quorate import Host, Retry
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentError, OutcomeUnknown, UsageError
-from quorate.hosts.agents.call_owners import is_unfinished
 from quorate.hosts.agents.state import deduplication
+from quorate.hosts.node.engine.call_owners import is_unfinished
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Keeper, Scribe, Shop
 from tests.scenarios import FAST, run_scenario

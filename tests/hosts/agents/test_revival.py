@@ -12,7 +12,7 @@ from quorate.core.machine import commands
 from quorate.hosts.agents.health import revival
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause
 
 
 class Database:
@@ -131,7 +131,7 @@ async def test_an_agent_stays_failed_without_due_work_or_in_quarantine(error, af
 
 
 async def test_pending_work_does_not_restart_a_supervised_agent(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.model.failed_starts.is_supervised", lambda *_: True)
+    monkeypatch.setattr("quorate.hosts.agents.model.failed_starts.is_supervised", lambda *_: True)
     await test_an_agent_stays_failed_without_due_work_or_in_quarantine(None, 20)
 
 

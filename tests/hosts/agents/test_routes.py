@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.hosts.agents.messaging.send_order import HeldMessages, Route
-from quorate.hosts.model.message import Message
+from quorate.hosts.agents.model.message import Message
 
 
 def test_a_route_is_quiet_when_everything_has_arrived() -> None:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from quorate.core.errors import AgentError, UsageError
-from quorate.hosts.model.envelope import error_of, error_parts
-from quorate.hosts.model.signatures import signature_of
+from quorate.hosts.agents.model.envelope import error_of, error_parts
+from quorate.hosts.agents.model.signatures import signature_of
 from quorate.hosts.user_code.failures import as_agent_error
 
 if TYPE_CHECKING:

@@ -9,11 +9,11 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.cluster import run as run_for_hours
 from quorate.hosts.agents.messaging.streams import WINDOW_PIECES, StreamWriter
-from quorate.hosts.agents.runs.rows import RunRow
+from quorate.hosts.agents.model import failed_agents
 from quorate.hosts.agents.state.buffer import TurnBuffer
-from quorate.hosts.model import failed_agents
+from quorate.hosts.runs.rows import RunRow
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause
 
 OUTAGE: list[Exception] = []
 UNDONE: list[str] = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.core.errors import AgentError, AgentNotFound, ClusterAtCapacity
-from quorate.hosts.pytest_plugin import RunningCluster
+from quorate.hosts.testing.pytest_plugin import RunningCluster
 from tests.hosts.agents.sample_agents import Scribe, Shop, Starts
 
 

@@ -14,7 +14,7 @@ from quorate.core.errors import AgentError, Cancelled, Compacted, Timeout, Usage
 from quorate.hosts.agents.messaging.cancellation import STOPPED_S
 from quorate.hosts.agents.messaging.invocation import Invocation, To
 from quorate.hosts.agents.messaging.streams import KEPT_BYTES_MAX, WINDOW_PIECES
-from quorate.hosts.model import envelope as wire
+from quorate.hosts.agents.model import envelope as wire
 from tests.hosts.agents.conftest import AgentCluster, until
 from tests.hosts.agents.sample_agents import Day, Writer
 

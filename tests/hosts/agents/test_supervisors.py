@@ -6,8 +6,8 @@ import pytest
 
 import quorate
 from quorate import Child, Pool, Supervisor
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.queues.support import BROKEN, STARTS, Part
+from tests.hosts.runs.hosts import one_on_b, pause
 
 
 @pytest.fixture(autouse=True)

@@ -12,7 +12,7 @@ from tests.combined.attempts.support import (
     handle_a_failed_task_group,
     is_cancelled_after_a_task_group,
 )
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 STOPS = []

@@ -11,13 +11,13 @@ from quorate.core.machine.write_batch import STOPPED_AGENTS
 from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.shared_commit import CommitSharing
-from quorate.hosts.agents.api import agents as agents_module
 from quorate.hosts.agents.messaging import guaranteed_tells
 from quorate.hosts.agents.messaging.guaranteed_tells import GuaranteedSender
 from quorate.hosts.agents.reminders import durable_messages
 from quorate.hosts.agents.reminders.durable_messages import DurableMessages
 from quorate.hosts.agents.state import commit as commit_module
 from quorate.hosts.agents.state.buffer import StrongLimits
+from quorate.hosts.api import agents as agents_module
 from quorate.hosts.queues import outbox
 from tests.async_tests import run_test
 

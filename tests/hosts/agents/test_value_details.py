@@ -9,10 +9,10 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core.group import txn
+from quorate.core.coordination import txn
 from quorate.core.machine import compares
-from tests.core.typed.test_details import Address, Change, Query, assert_ordinary, details
-from tests.hosts.agents.runs.hosts import pause
+from tests.core.values.typed.test_details import Address, Change, Query, assert_ordinary, details
+from tests.hosts.runs.hosts import pause
 
 CHANGE = Change(homes=[Address(scores={"b": 1, "a": 2})], anything={"y": 1, "x": 2})
 

@@ -4,7 +4,7 @@ import asyncio
 import re
 
 from quorate import ai
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 
 class EventSource:

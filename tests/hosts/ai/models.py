@@ -5,7 +5,7 @@ import json
 from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart, ToolReturnPart
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 ASKED = []
 """The text of each part of each request."""

@@ -6,7 +6,7 @@ from pydantic_ai.models.function import FunctionModel
 
 import quorate
 from quorate.ai import Chat, Reply
-from quorate.hosts.agents.runs import result_metadata
+from quorate.hosts.runs import result_metadata
 from tests.hosts.ai.models import streamed
 
 

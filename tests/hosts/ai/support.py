@@ -6,8 +6,8 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat, tools_of
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.models import ASKED, PARROT, pay
+from tests.hosts.runs.hosts import pause
 
 
 class Till(quorate.Agent):

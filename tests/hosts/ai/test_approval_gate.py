@@ -17,8 +17,8 @@ from pydantic_ai.toolsets import (
 import quorate
 from quorate.ai import Chat
 from quorate.hosts.ai import approval_gate, durable_backend
-from tests.hosts.agents.runs.hosts import one_on_b
 from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
+from tests.hosts.runs.hosts import one_on_b
 from tests.scenarios import run_scenario
 
 

@@ -10,11 +10,11 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate import ai
-from quorate.hosts.agents.runs.local_runs import IN_MEMORY_S
 from quorate.hosts.ai.approvals import Approvals
 from quorate.hosts.ai.schemas import misfit
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from quorate.hosts.runs.local_runs import IN_MEMORY_S
 from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
 PAY = 'call pay {"cents": 500}'

@@ -6,11 +6,11 @@ import pytest
 
 import quorate
 from quorate.hosts.ai import budget
-from tests.core.group.guards.hosts import now
-from tests.core.group.guards.support import is_free
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.core.coordination.guards.hosts import now
+from tests.core.coordination.guards.support import is_free
 from tests.hosts.ai.models import ASKED
 from tests.hosts.ai.support import Parrot, Till
+from tests.hosts.runs.hosts import one_on_b, pause
 
 
 async def test_an_answer_takes_what_it_used_once_though_it_is_replayed():

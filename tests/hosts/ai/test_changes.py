@@ -9,10 +9,10 @@ from quorate import ai
 from quorate.hosts.ai.transcript import Transcript
 from quorate.hosts.ai.web import changes
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.following import EventSource
 from tests.hosts.ai.models import PARROT
 from tests.hosts.ai.web_support import Parrot
+from tests.hosts.runs.hosts import one_on_b, pause
 
 PAY = 'call pay {"cents": 5}'
 LONG = "word " * 100

@@ -8,9 +8,9 @@ from pydantic import BaseModel
 
 import quorate
 from quorate.ai import Chat
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED
 from tests.hosts.ai.support import Parrot, Till, texts
+from tests.hosts.runs.hosts import one_on_b, pause
 
 
 class City(BaseModel):

@@ -4,9 +4,9 @@ import asyncio
 
 import quorate
 from quorate.ai import Chat
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED, PAID, PARROT
 from tests.hosts.ai.support import texts
+from tests.hosts.runs.hosts import one_on_b, pause
 
 
 async def pay(cents: int) -> str:

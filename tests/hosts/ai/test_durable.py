@@ -7,9 +7,9 @@ import pytest
 
 import quorate
 import quorate.ai
-from tests.hosts.agents.runs.hosts import one_on_b, pause
-from tests.hosts.agents.runs.unchanged import python_3_11, python_3_12
 from tests.hosts.ai.models import ASKED, PARROT
+from tests.hosts.runs.hosts import one_on_b, pause
+from tests.hosts.runs.unchanged import python_3_11, python_3_12
 
 CALLED = []
 

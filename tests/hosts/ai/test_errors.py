@@ -18,10 +18,10 @@ from quorate.hosts.ai import context_trimming, partial_answer, stream_timeout
 from quorate.hosts.ai.conversation import OMITTED, REJECTED, SUMMARY_PREFIX, exchange
 from quorate.hosts.ai.partial_answer import FAILED, STOPPED
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import Vercel
 from tests.hosts.ai.models import ASKED, PAID, pay
 from tests.hosts.ai.web_support import served
+from tests.hosts.runs.hosts import one_on_b, pause
 
 PHOTO = BinaryContent(b"photo", media_type="image/png")
 UNREADABLE = BinaryContent(b"poison", media_type="image/png")

@@ -12,10 +12,10 @@ from pydantic_ai.models.function import DeltaThinkingPart, DeltaToolCall, Functi
 import quorate
 from quorate import ai
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.runs.output import EventChannel
-from quorate.hosts.agents.runs.rows import PIECES, read_pieces
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from quorate.hosts.runs.output import EventChannel
+from quorate.hosts.runs.rows import PIECES, read_pieces
 from tests.hosts.ai.models import ASKED, PARROT, pay
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -10,16 +10,16 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.agents.runs.retention import PARTS
-from quorate.hosts.agents.runs.rows import RUNS
-from quorate.hosts.agents.runs.run_purger import RunPurger
 from quorate.hosts.agents.state.keys import NAMESPACE as STATE
 from quorate.hosts.ai import context_trimming, stream_errors
 from quorate.hosts.ai.conversation import Conversation, exchange
 from quorate.hosts.ai.state_quota import Room
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from quorate.hosts.runs.retention import PARTS
+from quorate.hosts.runs.rows import RUNS
+from quorate.hosts.runs.run_purger import RunPurger
 from tests.hosts.ai.models import ASKED, PAID
 from tests.hosts.ai.support import LLAMA_CPP, WINDOW_CHARS, Small, streamed, summary
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
 

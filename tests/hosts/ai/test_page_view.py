@@ -13,10 +13,10 @@ from quorate.hosts.ai import answer_view, event_writer
 from quorate.hosts.ai.question_ids import PRIVATE, VIEW
 from quorate.hosts.ai.web.vercel import Vercel as VercelProtocol
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, pay
 from tests.hosts.ai.web_support import Parrot, served
+from tests.hosts.runs.hosts import pause
 
 both_protocols = pytest.mark.parametrize("kind", [Vercel, AgUi])
 

@@ -7,10 +7,10 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.runs.replay.scheduler import BodyScheduler
 from quorate.hosts.ai import chat as chat_module
 from quorate.hosts.ai import conversation, transcript
 from quorate.hosts.ai.transcript import Transcript
+from quorate.hosts.runs.replay.scheduler import BodyScheduler
 from tests.hosts.ai.support import Parrot
 from tests.scenarios import FAST, run_scenario
 

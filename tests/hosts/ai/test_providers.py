@@ -11,14 +11,14 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate import ai
-from quorate.hosts.admin import metric_names
-from quorate.hosts.agents.runs import output
-from quorate.hosts.agents.runs.rows import PIECES, RUNS, STEPS
 from quorate.hosts.ai import stream_timeout
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from quorate.hosts.runs import output
+from quorate.hosts.runs.rows import PIECES, RUNS, STEPS
+from quorate.hosts.server import metric_names
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PARROT
 from tests.hosts.ai.web_support import served
+from tests.hosts.runs.hosts import one_on_b, pause
 
 PROSE = " ".join(topics["objects"].split())[:3000]
 TOKENS = re.findall(r" ?\w{1,5}|.", PROSE)

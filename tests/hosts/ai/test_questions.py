@@ -13,9 +13,9 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 import quorate
 from quorate.ai import Chat
 from quorate.hosts.ai import files, stream_errors
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED
 from tests.hosts.ai.support import Till, texts
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
 

@@ -8,12 +8,12 @@ from pydantic_ai.messages import UserPromptPart
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from quorate.ai import Chat
-from quorate.hosts.agents.runs.rows import STEPS
 from quorate.hosts.ai.web import answer_runs
-from tests.hosts.agents.runs.hosts import pause
+from quorate.hosts.runs.rows import STEPS
 from tests.hosts.ai.browsers import Vercel
 from tests.hosts.ai.models import PAID, pay
 from tests.hosts.ai.web_support import served
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
 AGAIN = {"trigger": "regenerate-message"}

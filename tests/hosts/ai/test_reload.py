@@ -20,9 +20,9 @@ from quorate.hosts.ai.transcript import Transcript
 from quorate.hosts.ai.web import history
 from quorate.hosts.ai.web.protocol import SseId
 from quorate.hosts.ai.web.writer import Writer
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai import drawn_answers, npm_pages
 from tests.hosts.ai.drawn_answers import SCRIPTS, SECRET, draw_question, plain_question
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
 DEFAULT_SEEDS = "0:200" if os.environ.get("QUORATE_SOAK") else "0:3"

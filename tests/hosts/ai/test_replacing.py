@@ -9,17 +9,17 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 import quorate
 from quorate.ai import Chat
-from quorate.hosts.agents.runs.output import RunOutput
 from quorate.hosts.ai.conversation import exchange
 from quorate.hosts.ai.partial_answer import REPLACED, STOPPED, UNKNOWN
 from quorate.hosts.ai.question_ids import digest
 from quorate.hosts.ai.web import answer_runs
+from quorate.hosts.runs.output import RunOutput
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PAID, pay
 from tests.hosts.ai.support import texts
 from tests.hosts.ai.web_support import served
+from tests.hosts.runs.hosts import pause
 
 both_protocols = pytest.mark.parametrize("kind", [Vercel, AgUi])
 

@@ -16,15 +16,15 @@ from pydantic_ai.models.wrapper import WrapperModel
 
 import quorate
 from quorate.ai import Chat, events_of
-from quorate.hosts.agents.runs.replay import body
-from quorate.hosts.agents.runs.rows import StepRow
 from quorate.hosts.ai import private_api
+from quorate.hosts.runs.replay import body
+from quorate.hosts.runs.rows import StepRow
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PARROT, pay
 from tests.hosts.ai.requests_support import Advice, is_pair
 from tests.hosts.ai.web_support import served
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import run_scenario
 
 

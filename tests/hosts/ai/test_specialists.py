@@ -9,14 +9,14 @@ from pydantic_ai.models.function import FunctionModel
 
 import quorate
 from quorate import ai
-from quorate.hosts.agents.runs.output import StepOutput
 from quorate.hosts.ai import delegation
 from quorate.hosts.ai.partial_answer import NOT_RUN, SPECIALIST_EFFECTS, UNKNOWN
 from quorate.hosts.ai.state_quota import Room
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from quorate.hosts.runs.output import StepOutput
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PAID, PARROT, pay
 from tests.hosts.ai.web_support import served
+from tests.hosts.runs.hosts import one_on_b, pause
 
 PAY = 'call pay {"cents": 5}'
 

@@ -8,10 +8,10 @@ from quorate.ai import ChatApp
 from quorate.hosts.ai.partial_answer import STOPPED
 from quorate.hosts.ai.web import answer_runs
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.support import texts
 from tests.hosts.ai.web_support import Parrot, served
+from tests.hosts.runs.hosts import pause
 
 both_protocols = pytest.mark.parametrize("kind", [Vercel, AgUi])
 

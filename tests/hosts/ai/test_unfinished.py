@@ -15,8 +15,8 @@ from quorate.ai import Chat
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.ai import conversation, partial_answer
 from quorate.hosts.ai.transcript import Transcript
-from tests.hosts.agents.runs.hosts import one_on_b, pause
 from tests.hosts.ai.models import ASKED, PAID, pay
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.scenarios import FAST, run_scenario
 
 BROKEN = set()

@@ -15,11 +15,11 @@ from quorate.ai import Chat, ChatApp
 from quorate.hosts.ai.web import app, history
 from quorate.hosts.ai.web.writer import Writer
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.ai.browsers import AgUi, Vercel
 from tests.hosts.ai.models import ASKED, PAID, pay
 from tests.hosts.ai.support import Small
 from tests.hosts.ai.web_support import Parrot, served
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import run_scenario
 
 pytestmark = pytest.mark.parametrize("kind", [Vercel, AgUi])

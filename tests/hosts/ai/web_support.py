@@ -5,8 +5,8 @@ from contextlib import asynccontextmanager
 from starlette.exceptions import HTTPException
 
 from quorate.ai import Chat, ChatApp
-from tests.hosts.agents.runs.hosts import one_on_b
 from tests.hosts.ai.models import PARROT, pay
+from tests.hosts.runs.hosts import one_on_b
 
 
 class Parrot(Chat):

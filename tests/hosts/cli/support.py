@@ -10,7 +10,7 @@ import pytest
 
 from quorate import Host
 from quorate.hosts.cli.main import main
-from tests.hosts.admin.real_hosts import served
+from tests.hosts.server.real_hosts import served
 from tests.scenarios import run_real
 
 Capture = pytest.CaptureFixture[str]

@@ -13,11 +13,11 @@ from aiohttp.test_utils import make_mocked_request
 
 from quorate import Host
 from quorate.core.errors import UsageError
-from quorate.hosts.admin.server import OPERATIONS, application
-from quorate.hosts.admin.tokens import Tokens
 from quorate.hosts.cli.api_urls import base, path
 from quorate.hosts.cli.client import AdminClient, Problem
-from tests.hosts.admin.real_hosts import (
+from quorate.hosts.server.server import OPERATIONS, application
+from quorate.hosts.server.tokens import Tokens
+from tests.hosts.server.real_hosts import (
     contents,
     record_calls,
     run,

@@ -10,7 +10,8 @@ import pytest
 from quorate import Host
 from quorate.core.errors import NoQuorum, NotLeader, OutcomeUnknown, Unavailable
 from quorate.hosts.cli.main import main
-from tests.hosts.admin.real_hosts import (
+from tests.hosts.cli.support import Capture, Shell, in_shell
+from tests.hosts.server.real_hosts import (
     added,
     announce,
     contents,
@@ -19,7 +20,6 @@ from tests.hosts.admin.real_hosts import (
     served,
     spy,
 )
-from tests.hosts.cli.support import Capture, Shell, in_shell
 
 pytestmark = [
     pytest.mark.processes,

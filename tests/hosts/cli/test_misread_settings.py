@@ -14,12 +14,12 @@ import quorate
 from quorate.bench.__main__ import main as bench
 from quorate.chaos.cli.main import main as chaos
 from quorate.core.errors import ConfigError
-from quorate.hosts.backup.recover import survey
-from quorate.hosts.backup.restore import hosts_of, restore
 from quorate.hosts.cli.main import main
 from quorate.hosts.cli.parser import parse
 from quorate.hosts.cli.settings import gather
-from quorate.hosts.datadir.folder import LOG
+from quorate.hosts.node.backup.recover import survey
+from quorate.hosts.node.backup.restore import hosts_of, restore
+from quorate.hosts.node.datadir.folder import LOG
 from tests.hosts.cli.support import Shell, in_shell
 from tests.scenarios import run_real
 

@@ -13,13 +13,13 @@ import pytest
 from quorate.core.errors import NoQuorum, OutcomeUnknown, Refused, UsageError
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.main import main
-from tests.hosts.admin.real_hosts import (
+from tests.hosts.client.cluster_support import scenario
+from tests.hosts.server.real_hosts import (
     contents,
     override_status,
     served,
     spy,
 )
-from tests.hosts.client.cluster_support import scenario
 
 pytestmark = pytest.mark.processes
 

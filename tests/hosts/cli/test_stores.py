@@ -13,12 +13,13 @@ from quorate import Host
 from quorate.consistency.store.levels import bounded
 from quorate.consistency.store.store import Store
 from quorate.core.errors import StaleReplica
-from quorate.hosts.api.formatting.store_tables import report
 from quorate.hosts.cli.main import main
-from tests.hosts.admin.real_hosts import (
+from quorate.hosts.operations.formatting.store_tables import report
+from tests.hosts.cli.support import Shell, in_shell
+from tests.hosts.server.real_hosts import (
     added,
 )
-from tests.hosts.admin.store_states import (
+from tests.hosts.server.store_states import (
     REPORT,
     open_carts,
     record_options,
@@ -26,7 +27,6 @@ from tests.hosts.admin.store_states import (
     report_partition,
     write_conflict,
 )
-from tests.hosts.cli.support import Shell, in_shell
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=in_shell, forward=["capsys"])]
 

@@ -10,14 +10,14 @@ import subprocess
 import pytest
 
 from quorate import Host
-from quorate.hosts.api.formatting import agent_tables, store_tables, tables
-from quorate.hosts.api.formatting.escaping import line, lines, word
 from quorate.hosts.cli.logs import LogLines
-from tests.hosts.admin.real_hosts import (
+from quorate.hosts.operations.formatting import agent_tables, store_tables, tables
+from quorate.hosts.operations.formatting.escaping import line, lines, word
+from tests.hosts.cli.support import Shell, in_shell
+from tests.hosts.server.real_hosts import (
     override_status,
 )
-from tests.hosts.admin.store_states import open_carts
-from tests.hosts.cli.support import Shell, in_shell
+from tests.hosts.server.store_states import open_carts
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes

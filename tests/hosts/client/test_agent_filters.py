@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 import quorate.sync
-from quorate.hosts.agents.api import listing
+from quorate.hosts.api import listing
 from quorate.hosts.cli.main import _command
 from quorate.hosts.cli.parser import build
 from tests.hosts.client.cluster_support import PATIENT, Item, Shop, hosts, ports, scenario

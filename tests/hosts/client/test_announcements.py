@@ -4,8 +4,8 @@ import pytest
 
 import quorate
 from quorate.core.errors import Unsupported
-from quorate.hosts.admin.rpc import connection, group
 from quorate.hosts.client import auth_failures, dial
+from quorate.hosts.server.rpc import connection, group
 from tests.hosts.client.cluster_support import PATIENT, Line, connected, hosts, scenario
 
 pytestmark = pytest.mark.processes

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc.connection import CallHandler
 from quorate.hosts.client import calls, connection, frames
+from quorate.hosts.server.rpc.connection import CallHandler
 from tests.hosts.client.cluster_support import Shop, connected, scenario, served, signs, until
 
 pytestmark = pytest.mark.sockets
@@ -92,7 +92,7 @@ async def test_tells_that_the_host_refuses_reach_the_log_and_health(monkeypatch,
 
 @scenario
 async def test_reads_wait_for_room_for_their_replies(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.UNSENT_BYTES_MAX", 100_000)
+    monkeypatch.setattr("quorate.hosts.server.rpc.connection.UNSENT_BYTES_MAX", 100_000)
     async with connected() as (host, client):
         await host.kv.put("k", value := bytes(20_000))
         assert await asyncio.gather(*(client.kv.get("k") for _ in range(15))) == [value] * 15
@@ -105,7 +105,7 @@ class Reader(quorate.Agent):
 
 @scenario
 async def test_the_replies_to_asks_wait_for_room(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.UNSENT_BYTES_MAX", 50_000)
+    monkeypatch.setattr("quorate.hosts.server.rpc.connection.UNSENT_BYTES_MAX", 50_000)
     async with connected() as (host, client):
         await host.agents.start(Reader, "reader")
         asks = (client.agents.get("reader").read() for _ in range(15))
@@ -113,14 +113,14 @@ async def test_the_replies_to_asks_wait_for_room(monkeypatch):
 
 
 def test_the_replies_that_wait_are_limited_in_bytes(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.DEFERRED_BYTES_MAX", 20_000)
+    monkeypatch.setattr("quorate.hosts.server.rpc.connection.DEFERRED_BYTES_MAX", 20_000)
     with pytest.raises(quorate.OutcomeUnknown):
         test_the_replies_to_asks_wait_for_room(monkeypatch=monkeypatch)
 
 
 @scenario
 async def test_a_reply_that_has_waited_for_its_timeout_is_dropped(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.admin.rpc.connection.UNSENT_BYTES_MAX", 10_000)
+    monkeypatch.setattr("quorate.hosts.server.rpc.connection.UNSENT_BYTES_MAX", 10_000)
     async with connected() as (host, _):
         handler = CallHandler(host, "admin", lambda *_: None)
         for id_, timeout_ms in enumerate((60_000, 0, 60_000)):

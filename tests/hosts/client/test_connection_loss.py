@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc import endpoint
+from quorate.hosts.server.rpc import endpoint
 from tests.hosts.client.cluster_support import (
     AGAIN,
     PATIENT,
@@ -154,7 +154,7 @@ async def test_a_client_renews_its_lease_and_loses_it_with_the_last_host() -> No
 @scenario
 async def test_a_client_that_leaves_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorate.hosts.client.services.GIVE_UP_S", 60)
-    monkeypatch.setattr("quorate.core.group.background_release.TRY_S", 60)
+    monkeypatch.setattr("quorate.core.coordination.background_release.TRY_S", 60)
 
     async def hold() -> None:
         async with client.lock("report"):

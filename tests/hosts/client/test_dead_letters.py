@@ -98,7 +98,7 @@ async def test_a_member_accepts_the_options_of_a_tell_that_is_sent_again():
 
 @scenario
 async def test_a_client_lists_dead_letters_that_do_not_fit_one_response(monkeypatch):
-    monkeypatch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 25_000)
+    monkeypatch.setattr("quorate.core.calls.pagination.PAGE_BYTES_MAX", 25_000)
     async with hosts() as cluster, quorate.connect(ports(cluster), **PATIENT) as client:
         host = cluster.hosts["a"]
         await host.agents.start(Mailer, "mailer")

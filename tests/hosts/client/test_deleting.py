@@ -6,14 +6,14 @@ import gc
 import aiohttp
 import pytest
 
+from quorate.core.coordination.guards.circuit import Circuit
+from quorate.core.coordination.guards.local_quota import LocalQuota
 from quorate.core.errors import NotFound, Refused, UsageError
-from quorate.core.group.guards.circuit import Circuit
-from quorate.core.group.guards.local_quota import LocalQuota
 from quorate.hosts.cli.main import main
 from quorate.hosts.client.consumer_groups import RemoteGroupConsumer
 from tests import churn
-from tests.hosts.agents.runs.support import Echo
 from tests.hosts.client.cluster_support import connected, scenario
+from tests.hosts.runs.support import Echo
 
 pytestmark = pytest.mark.processes
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from tests.core.group.coordination import fence_support
+from tests.core.coordination import fence_support
 from tests.hosts.client.cluster_support import PATIENT, Line, connected, hosts, scenario, until
 
 pytestmark = pytest.mark.processes

@@ -11,13 +11,13 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.core.codec import Malformed
 from quorate.core.machine import commands
-from quorate.hosts.admin.rpc import connection
+from quorate.core.values.codec import Malformed
+from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client import frames
 from quorate.hosts.client.host_only import REFUSED
 from quorate.hosts.client.values import pack, unpack
-from quorate.hosts.model.envelope import encode_call
+from quorate.hosts.server.rpc import connection
 from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import PATIENT, connected, hosts, ports, scenario
 from tests.tidy.source import ROOT

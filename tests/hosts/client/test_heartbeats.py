@@ -16,12 +16,12 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.rpc import endpoint
-from quorate.hosts.admin.rpc.heartbeats import HEARTBEAT_S
 from quorate.hosts.client import frames
 from quorate.hosts.client.connection import IDLE_PULSE_S, PULSE_S, ClusterLink
 from quorate.hosts.client.dial import Address, Connection, Dialler
 from quorate.hosts.client.values import pack
+from quorate.hosts.server.rpc import endpoint
+from quorate.hosts.server.rpc.heartbeats import HEARTBEAT_S
 from tests.core.group.virtual import run_virtual
 from tests.hosts.client.cluster_support import PATIENT, hosts, ports, scenario, until
 

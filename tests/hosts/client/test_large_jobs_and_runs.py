@@ -7,8 +7,8 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.deploy_check.backup_runs import snapshot_of
-from quorate.hosts.deploy_check.check import RunCheck
+from quorate.hosts.cli.deploy_check.backup_runs import snapshot_of
+from quorate.hosts.cli.deploy_check.check import RunCheck
 from tests.hosts.client.cluster_support import AGAIN, PATIENT, connected, hosts, scenario
 
 pytestmark = pytest.mark.processes

@@ -10,8 +10,8 @@ import pytest
 import quorate
 import quorate.sync
 from quorate.core.group import large_values
-from quorate.hosts.deploy_check.backup_runs import snapshot_of
-from tests.core.group.coordination.support import big, use_every_call
+from quorate.hosts.cli.deploy_check.backup_runs import snapshot_of
+from tests.core.coordination.support import big, use_every_call
 from tests.hosts.client.cluster_support import PATIENT, Line, connected, hosts, scenario, until
 from tests.scenarios import FAST
 

@@ -11,11 +11,11 @@ import pytest
 
 import quorate
 from quorate import Agent, Cluster, LimitExceeded, durable
-from quorate.core import pagination
+from quorate.core.calls import pagination
 from quorate.hosts.cli.main import main
 from quorate.hosts.client import values
 from quorate.hosts.queues import job_service
-from tests.hosts.admin.real_hosts import patch_global
+from tests.hosts.server.real_hosts import patch_global
 
 pytestmark = pytest.mark.processes
 
@@ -101,7 +101,7 @@ async def fill(host):
 def test_every_list_is_cut_on_every_transport(monkeypatch, capsys):
     monkeypatch.setattr(pagination, "PAGE_BYTES_MAX", SMALL_BYTES)
     monkeypatch.setattr(job_service, "PAGE_BYTES", SMALL_BYTES)
-    monkeypatch.setattr("quorate.hosts.api.pagination.LIST_BYTES_MAX", SMALL_BYTES)
+    monkeypatch.setattr("quorate.hosts.operations.pagination.LIST_BYTES_MAX", SMALL_BYTES)
 
     async def scenario(cluster, client):
         host = cluster.hosts["a"]

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 import quorate
-from quorate.core import codec
-from quorate.hosts.admin.rpc import endpoint, group
+from quorate.core.values import codec
 from quorate.hosts.client import connection as link
+from quorate.hosts.server.rpc import endpoint, group
 from tests.hosts.client.cluster_support import PATIENT, Line, Shop, hosts, scenario, signs, until
 from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
 

@@ -10,11 +10,10 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.admin.server import AdminServer
 from quorate.hosts.client.dial import Dialler, usable_peers
-from quorate.hosts.membership.client_redirect import admin_address
+from quorate.hosts.node.membership.client_redirect import admin_address
+from quorate.hosts.server.server import AdminServer
 from tests.certificates import dev_certificates
-from tests.hosts.admin.real_hosts import patch_global
 from tests.hosts.client.cluster_support import (
     PATIENT,
     Item,
@@ -28,6 +27,7 @@ from tests.hosts.client.cluster_support import (
     until,
 )
 from tests.hosts.client.rolling_restart_support import Slow, load, progress, slow_agent
+from tests.hosts.server.real_hosts import patch_global
 
 pytestmark = pytest.mark.processes
 

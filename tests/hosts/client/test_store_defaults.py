@@ -3,7 +3,7 @@
 import pytest
 
 import quorate
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 from tests.hosts.client.cluster_support import connected, scenario, until
 
 pytestmark = pytest.mark.processes
@@ -37,7 +37,7 @@ async def test_a_client_gets_complete_listings_and_honest_deletes(monkeypatch):
         await store.pn_counter("count").increment(2)
         assert (await store.keys(), await store.get("count")) == (["count", "plain"], 2)
         with monkeypatch.context() as patch:
-            patch.setattr("quorate.core.pagination.PAGE_BYTES_MAX", 150)
+            patch.setattr("quorate.core.calls.pagination.PAGE_BYTES_MAX", 150)
             with pytest.raises(quorate.LimitExceeded, match="async for"):
                 await store.keys()
             listing = store.keys()

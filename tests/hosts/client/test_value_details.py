@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.typed.test_details import Query
+from tests.core.values.typed.test_details import Query
 from tests.hosts.agents.test_value_details import Editor, check_routes
 from tests.hosts.client.cluster_support import connected, scenario
 

@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -12,8 +12,8 @@ from quorate.core.machine.jobs import job_rows
 from quorate.hosts.queues import handler_runner
 from quorate.hosts.queues.writes import Writes
 from tests.combined.attempts.support import handle_a_failed_task_group
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import now, on_three_hosts
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -13,7 +13,7 @@ from quorate.core.machine.jobs import job_commands, jobs, stage_names
 from quorate.core.machine.jobs.job_reads import JobReads
 from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.hosts.queues import queue
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 
 def stages(names, calls, seconds=0):

@@ -9,11 +9,11 @@ import pytest
 
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.jobs.job_reads import JobReads
-from quorate.hosts.admin import metrics
 from quorate.hosts.queues import job_service, waits
 from quorate.hosts.queues.writes import Writes
-from tests.hosts.agents.runs.hosts import pause
+from quorate.hosts.server import metrics
 from tests.hosts.queues.support import now
+from tests.hosts.runs.hosts import pause
 from tests.inspection import exposition
 from tests.scenarios import FAST
 

@@ -13,8 +13,8 @@ from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.raft.driver import RaftDriver
 from quorate.hosts.queues.queue import purge_for_http
 from quorate.hosts.queues.writes import Writes
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import on_three_hosts
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -10,8 +10,8 @@ from quorate.core.machine import ops
 from quorate.core.machine.jobs.jobs import JobApplier
 from quorate.core.machine.jobs.queue import Stage
 from quorate.hosts.queues import fetcher
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, on_three_hosts, roles, with_and_without_bug
+from tests.hosts.runs.hosts import pause
 
 
 async def running_job(queue):

@@ -3,11 +3,11 @@
 import asyncio
 
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core import codec
 from quorate.core.machine.jobs import migration
 from quorate.core.machine.jobs.job_rows import JobRow
+from quorate.core.values import codec
 from tests.core.machine.test_jobs_migration import old_put
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
 

@@ -10,9 +10,9 @@ from quorate.core.machine.jobs import table
 from quorate.core.machine.large_values import reference_to
 from quorate.core.machine.limits import LARGE_VALUE_BYTES_MAX
 from quorate.hosts.queues.worker_messages import PutOptions
-from tests.hosts.agents.runs.hosts import pause
-from tests.hosts.agents.runs.support import SIZE_BYTES, blob, short_waits, uploads_left
 from tests.hosts.queues.support import on_three_hosts
+from tests.hosts.runs.hosts import pause
+from tests.hosts.runs.support import SIZE_BYTES, blob, short_waits, uploads_left
 
 __all__ = ["short_waits"]
 

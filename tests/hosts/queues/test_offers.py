@@ -10,8 +10,8 @@ from quorate.core.machine.jobs import queue as job_queue
 from quorate.core.machine.jobs.job_rows import JobRow
 from quorate.hosts.queues import fetcher, handler_runner
 from quorate.hosts.queues.waits import Waits
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, now, on_three_hosts, roles, with_and_without_bug
+from tests.hosts.runs.hosts import pause
 
 
 async def echo(value):

@@ -11,7 +11,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine.jobs import job_commands, jobs
 from quorate.hosts.queues.outbox import JobOutbox
 from quorate.hosts.queues.writes import read_job
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 ONCE = {"delivery": "exactly_once"}

@@ -8,14 +8,14 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core import codec
 from quorate.core.machine.jobs import job_commands
+from quorate.core.values import codec
 from quorate.core.version import COMMAND_VERSION
-from quorate.hosts.admin.rpc import queues as handlers
-from quorate.hosts.admin.rpc.call import checked
-from quorate.hosts.api import queues as http
 from quorate.hosts.client.queues import RemoteJobs
+from quorate.hosts.operations import queues as http
 from quorate.hosts.queues.worker_messages import PLAIN, PutOptions, encode_options
+from quorate.hosts.server.rpc import queues as handlers
+from quorate.hosts.server.rpc.call import checked
 from tests.scenarios import FAST, run_scenario
 
 SAMPLES = {
@@ -94,10 +94,10 @@ def test_every_keyword_changes_the_stored_job(method):
 @pytest.mark.parametrize("request_type", [http.PutJob, http.PutJobs])
 def test_http_passes_on_every_keyword(request_type):
     missing = set(KEYWORDS) - set(request_type.__struct_fields__)
-    assert not missing, f"add {missing} to {request_type.__name__} in hosts/api/queues.py"
+    assert not missing, f"add {missing} to {request_type.__name__} in hosts/operations/queues.py"
     given = {name: sample(name) for name in KEYWORDS}
     passed = http._put_options(Mock(change={}), SimpleNamespace(**given))
-    assert passed == given, "_put_options in hosts/api/queues.py drops an option"
+    assert passed == given, "_put_options in hosts/operations/queues.py drops an option"
 
 
 @pytest.mark.parametrize("method", ["put", "put_many"])

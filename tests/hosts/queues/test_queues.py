@@ -9,8 +9,8 @@ import pytest
 import quorate
 from quorate.core.machine.jobs import migration
 from quorate.core.machine.machine import Machine
-from tests.hosts.agents.runs.hosts import pause, set_clocks
 from tests.hosts.queues.support import on_three_hosts
+from tests.hosts.runs.hosts import pause, set_clocks
 
 
 @dataclass

@@ -16,8 +16,8 @@ from quorate.core.machine import limits
 from quorate.core.machine.jobs import table
 from quorate.hosts.queues import fetcher, job_service
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import fails_if, with_and_without_bug
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST
 
 

@@ -7,8 +7,8 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.queues.workers import REPORT_S, Workers
-from tests.hosts.agents.runs.hosts import pause
 from tests.hosts.queues.support import now, on_three_hosts
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

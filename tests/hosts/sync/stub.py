@@ -14,7 +14,7 @@ from importlib import import_module
 from typing import TypeVar, is_typeddict
 
 import quorate
-from quorate.core.public_api import internal_names
+from quorate.core.calls.public_api import internal_names
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, is_facade
 from tests.tidy.source import ROOT
 
@@ -36,7 +36,7 @@ class _Stream(Iterator[_Row], Protocol[_Row]):
     def next(self, timeout: float | None = None) -> _Row: ...
 """
 DUNDERS = {f"__a{name}__": f"__{name}__" for name in ("enter", "exit", "iter", "next")}
-KEPT = {"quorate.core.group.mirror.Followed", "quorate.hosts.queues.handler_runner.Stage"}
+KEPT = {"quorate.core.coordination.mirror.Followed", "quorate.hosts.queues.handler_runner.Stage"}
 """Types that are the same in the synchronous and the asynchronous API."""
 HIDDEN = {"Pages": {"send", "throw", "close"}, "Budget": {"__await__"}}
 
@@ -89,8 +89,8 @@ class Stub(ast.NodeTransformer):
         if isinstance(found, TypeVar) and name in ("T", "R"):
             return parsed(f"_{name}")
         if name in ("AsyncIterator", "AgentPages", "Work"):
-            self.visit_type(quorate.core.pagination.LocalPages)
-            self.imports.add("from quorate.hosts.agents.api.listing import AgentInfo")
+            self.visit_type(quorate.core.calls.pagination.LocalPages)
+            self.imports.add("from quorate.hosts.api.listing import AgentInfo")
             other = {"AgentPages": "LocalPages[AgentInfo]", "Work": "Callable[[Any], Any]"}
             return parsed(other.get(name, "_Stream"))
         if module.startswith("quorate.") and isinstance(found, type):

@@ -8,7 +8,7 @@ import pytest
 
 import quorate
 import quorate.sync
-from quorate.core import background_calls
+from quorate.core.calls import background_calls
 from quorate.hosts.agents.state.commit import Committer
 from tests.hosts.client.cluster_support import PATIENT
 

@@ -9,7 +9,7 @@ import pytest
 import quorate
 from quorate import If, LockLost, Then
 from quorate.hosts.sync.wrappers import unwrap
-from tests.core.group.coordination import fence_support
+from tests.core.coordination import fence_support
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("sync")]
 

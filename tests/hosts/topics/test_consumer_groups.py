@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import quorate
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario, values
 
 

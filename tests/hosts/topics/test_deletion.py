@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import deletion, members, rows, unsequenced
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, run_on_hosts, scenario, values
 from tests.hosts.topics.support import assert_compacted
 

@@ -13,7 +13,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.consumer_groups import GroupConsumer
 from quorate.hosts.topics.topics import Topics
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import Order, publish, run_on_hosts, scenario, values
 from tests.hosts.topics.support import dead, run_for, watch
 from tests.scenarios import FAST, run_scenario

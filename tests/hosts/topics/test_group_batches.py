@@ -8,7 +8,7 @@ import pytest
 from quorate.hosts.topics import attempts, consumers, members, rows
 from quorate.hosts.topics.consumer_groups import GroupConsumer
 from quorate.hosts.topics.consumers import Consumers
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario
 from tests.hosts.topics.support import dead, run_for, watch
 

@@ -10,7 +10,7 @@ from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.hosts.topics import attempts, consumer_groups, group_index, rows
 from quorate.hosts.topics.background import BackgroundWork
 from quorate.hosts.topics.consumer_groups import GroupConsumer
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, publish, scenario, values
 from tests.scenarios import FAST, run_scenario
 

@@ -8,7 +8,7 @@ import pytest
 import quorate
 from quorate import Retry
 from quorate.hosts.topics import consumer_groups, rows
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, run_on_hosts, scenario, values
 from tests.hosts.topics.support import dead, run_for, watch
 

@@ -6,7 +6,7 @@ import pytest
 
 import quorate
 from quorate.hosts.topics import rows
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, run_on_hosts
 
 

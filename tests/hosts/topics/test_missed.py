@@ -6,7 +6,7 @@ import pytest
 
 from quorate.hosts.topics.retention import Retention
 from quorate.hosts.topics.topics import Topics
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import publish, scenario, values
 from tests.hosts.topics.support import assert_compacted
 

@@ -9,7 +9,7 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
 from quorate.core.version import COMMAND_VERSION_MIN
 from quorate.hosts.topics import backlog, consumer_groups, retention, rows
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import cut_off, values
 from tests.hosts.topics.support import assert_compacted, run_for
 from tests.scenarios import FAST

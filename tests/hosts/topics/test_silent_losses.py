@@ -7,9 +7,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core import usage_warnings
-from quorate.hosts.model import durable_message
-from tests.hosts.agents.runs.hosts import pause
+from quorate.core.telemetry import usage_warnings
+from quorate.hosts.agents.model import durable_message
+from tests.hosts.runs.hosts import pause
 from tests.hosts.test_repeated_work import Wallet
 
 

@@ -7,9 +7,9 @@ import pytest
 
 import quorate
 from quorate.core.machine.patterns import Pattern
-from quorate.core.tracing import correlation_id
+from quorate.core.telemetry.tracing import correlation_id
 from quorate.hosts.topics import rows, unsequenced
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 from tests.hosts.topics.hosts import Order, cut_off, heal, publish, read, scenario, values
 
 

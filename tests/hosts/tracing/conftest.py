@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.core import tracing
+from quorate.core.telemetry import tracing
 from tests.hosts.tracing.witness import SEEN
 
 

@@ -3,7 +3,7 @@
 import sys
 
 import quorate
-from tests.hosts.agents.runs.hosts import one_on_b
+from tests.hosts.runs.hosts import one_on_b
 
 
 class Plain(quorate.Agent):

@@ -11,8 +11,8 @@ from opentelemetry.trace import get_current_span
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 import quorate
-from quorate.core import tracing
-from quorate.core.traceparent import read_parent, read_state
+from quorate.core.telemetry import tracing
+from quorate.core.telemetry.traceparent import read_parent, read_state
 from tests.hosts.tracing.witness import HEADERS, PARENT, TRACE, an_order, tenant
 
 fuzzed = settings(
@@ -118,7 +118,7 @@ def test_opentelemetry_is_used_only_once_it_is_configured():
         assert parent() == {PARENT!r} and "opentelemetry" not in sys.modules
         from opentelemetry import trace
         from opentelemetry.sdk.trace import TracerProvider
-        assert parent() == {PARENT!r} and "quorate.core.otel" not in sys.modules
+        assert parent() == {PARENT!r} and "quorate.core.telemetry.otel" not in sys.modules
         trace.set_tracer_provider(TracerProvider())
         assert parent() != {PARENT!r} and {TRACE!r} in parent()
     """

@@ -7,8 +7,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import quorate
 from quorate.hosts.agents.health.latency_targets import Window
-from quorate.hosts.model.method_latency import Timing
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from quorate.hosts.agents.model.method_latency import Timing
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.hosts.tracing.witness import Witness
 from tests.inspection import exposition
 from tests.scenarios import run_scenario

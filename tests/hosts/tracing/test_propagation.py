@@ -11,7 +11,7 @@ import quorate
 from quorate.hosts.agents.reminders.metadata import NAMESPACE
 from quorate.hosts.agents.state.buffer import OLD_STRONG_LIMITS
 from quorate.hosts.cli.logs import LogLines
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause
 from tests.hosts.tracing.witness import NOTHING, ORDER, SEEN, TRACE, Witness, an_order, had, see
 from tests.scenarios import run_scenario
 
@@ -187,7 +187,7 @@ def test_injected_fault_a_queued_tell_takes_the_context_of_a_later_call(monkeypa
     [
         ("hosts.agents.activation.turn_runner.in_use", one_after_the_other, "leaked"),
         ("hosts.agents.reminders.metadata.keep", through_everything, r"lost in \['reminder'\]"),
-        ("hosts.agents.runs.local_runs.capture", through_everything, r"lost in \['step'"),
+        ("hosts.runs.local_runs.capture", through_everything, r"lost in \['step'"),
     ],
 )
 def test_an_injected_fault_is_found(monkeypatch, left_out, scenario, found):

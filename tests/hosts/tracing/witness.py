@@ -6,7 +6,7 @@ from contextvars import ContextVar
 from typing import NamedTuple
 
 import quorate
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 PARENT = f"00-{TRACE}-00f067aa0ba902b7-01"

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.chaos.live.cluster import host_faults
 from quorate.core.errors import QuorateError, StorageFailed, UsageError
-from quorate.hosts.host import Host
+from quorate.hosts.node.host import Host
 
 FAST = {"heartbeat_s": 0.05, "election_min_s": 0.25, "election_max_s": 0.5}
 

@@ -13,7 +13,7 @@ PROCESS_S = 900
 ROOT = Path(quorate.__file__).parent.parent
 FEW_PLUGINS = {  # the others take longer to import than a seed takes to run
     "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-    "PYTEST_PLUGINS": "quorate.hosts.pytest_plugin,quorate.chaos.pytest_plugin",
+    "PYTEST_PLUGINS": "quorate.hosts.testing.pytest_plugin,quorate.chaos.pytest_plugin",
 }
 
 

@@ -13,16 +13,16 @@ import pytest
 import quorate
 from quorate.chaos.virtual.cluster import kinds_of
 from quorate.chaos.virtual.cluster_fixture import VirtualRun
-from quorate.hosts import shutdown
-from quorate.hosts.pytest_plugin import FAST
+from quorate.hosts.node import shutdown
 from quorate.hosts.testing import rolling_restart
+from quorate.hosts.testing.pytest_plugin import FAST
 from tests.chaos.virtual.application.running import run_pytest
 from tests.chaos.virtual.application.services import Cart, orders
 
 HERE = Path(__file__).parent
 REPORTING = """
 import asyncio, pytest
-from quorate.core.usage_warnings import warn_once
+from quorate.core.telemetry.usage_warnings import warn_once
 
 @pytest.mark.quorate(hosts=3, virtual=True, seeds=2)
 async def test_it(quorate_cluster, caplog):

@@ -14,7 +14,6 @@ from typing import Any
 from quorate.chaos.virtual.disk import MachineDisk, VirtualFolder
 from quorate.chaos.virtual.storage.disk_model import CrashPolicy, DiskModel
 from quorate.chaos.virtual.time import EventQueue, Incarnation
-from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.core.raft.config import RaftConfig
 from quorate.core.raft.driver import RaftDriver
@@ -22,6 +21,7 @@ from quorate.core.raft.hooks import Hooks
 from quorate.core.raft.members import Change, Configuration, Member
 from quorate.core.raft.reject_reasons import Refusal
 from quorate.core.raft.state import Results
+from quorate.core.values import codec
 
 STEP_S = 0.005
 

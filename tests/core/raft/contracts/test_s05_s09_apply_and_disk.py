@@ -15,7 +15,6 @@ from typing import Any, ClassVar, cast
 from pysyncobj.journal import FileJournal
 from pysyncobj.syncobj import replicated
 
-from quorate.core import codec
 from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.submitter import Submitter
@@ -23,6 +22,7 @@ from quorate.core.machine import commands
 from quorate.core.machine.results import is_session_expired
 from quorate.core.raft.journal_records import KEY
 from quorate.core.raft.state import Results
+from quorate.core.values import codec
 from tests.core.raft.contracts.base import BaseHost, Clock, PySyncObjCluster, virtual_time
 from tests.core.raft.contracts.quorate_engine import OurHost, QuorateCluster
 

@@ -8,10 +8,10 @@ import pytest
 from pysyncobj import pickle as base_codec
 from pysyncobj.syncobj import replicated
 
-from quorate.core import codec
 from quorate.core.machine import commands
 from quorate.core.machine.commands import COMMAND_VERSION, UnsupportedCommand
 from quorate.core.raft.progress import Mode
+from quorate.core.values import codec
 from tests.core.raft.contracts.base import BaseHost, PySyncObjCluster, virtual_time
 from tests.core.raft.contracts.quorate_engine import QuorateCluster
 

@@ -17,9 +17,9 @@ from quorate.core.errors import (
     StorageFull,
     UsageError,
 )
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.monitor import BEAT_S, LATE_S, HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
+from quorate.hosts.api.agent import Agent
 from tests.async_tests import run_test
 from tests.hosts.agents.reminders.fake_cluster import FakeCluster, MiniEngine, run_on_fakes
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import AgentNotFound, Fenced, Stopped, UsageError
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.ownership.program_monitors import MISSED, NOT_FOUND, Exit
+from quorate.hosts.api.agent import Agent
 from tests.hosts.agents.ownership.fake_cluster import OwnershipCluster, begin, run_on_fakes
 
 pytestmark = pytest.mark.runner(run=run_on_fakes)

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.ownership.agent_monitors import DownNotices
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.ownership import Ownership
 from quorate.hosts.agents.ownership.program_monitors import NOT_FOUND, Monitor, Monitors
 from quorate.hosts.agents.reminders.due_queue import Delivery
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.api.agent import Agent
 from tests.hosts.agents.ownership import fake_cluster, test_downs, test_owners
 
 

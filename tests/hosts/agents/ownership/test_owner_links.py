@@ -10,10 +10,10 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.core.group.leases import Lease
-from quorate.hosts.agents.api.agents import Agents
+from quorate.core.coordination.leases import Lease
 from quorate.hosts.agents.ownership import owner_links
-from tests.hosts.agents.runs.hosts import pause
+from quorate.hosts.api.agents import Agents
+from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import LimitExceeded, OwnerDead, UsageError
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_leases import OWNER_LEASE_S
+from quorate.hosts.api.agent import Agent
 from tests.hosts.agents.ownership.fake_cluster import OwnershipCluster, begin, run_on_fakes, session
 
 pytestmark = pytest.mark.runner(run=run_on_fakes)

@@ -14,11 +14,11 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
 from quorate.hosts.agents.directory.hosts import NAMESPACE, PREFIX, AgentHosts, HostRow, row_value
+from quorate.hosts.agents.model.context import LoadSample
+from quorate.hosts.agents.model.start_spec import Spec
 from quorate.hosts.agents.placement import requirements
 from quorate.hosts.agents.placement.placement import Placement
 from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.model.context import LoadSample
-from quorate.hosts.model.start_spec import Spec
 from tests.core.group.fake_group import HOP_S, MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual
 

@@ -13,7 +13,7 @@ from quorate.hosts.agents.directory import directory
 from quorate.hosts.agents.migration import drain
 from quorate.hosts.agents.placement import balancer, failover
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import pause
+from tests.hosts.runs.hosts import pause
 
 CARTS = [f"cart:{number:03}" for number in range(150)]
 HAPPENED = {}

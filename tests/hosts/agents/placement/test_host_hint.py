@@ -4,7 +4,7 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
-from quorate.hosts.agents.api.peer_requests import AgentRpc
+from quorate.hosts.api.peer_requests import AgentRpc
 from tests.scenarios import FAST, run_scenario
 
 

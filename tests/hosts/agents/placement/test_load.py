@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from quorate.bench.guard.virtual_loop import LoopClock
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.core.wire.frames import ProtocolError
+from quorate.hosts.agents.model.context import LoadSample
 from quorate.hosts.agents.placement.host_views import STALE_S
 from quorate.hosts.agents.placement.load import FIELDS, TYPE, LoadMeter, SystemProbe
-from quorate.hosts.model.context import LoadSample
 from tests.core.group.virtual import run_virtual
 from tests.hosts.agents.placement.fake_cluster import IDLE, PlacementCluster, run_on_fakes
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from hypothesis import given
 
-from quorate.core import codec
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.values import codec
 from quorate.hosts.agents.placement.requirements import Requirements, demand
 from tests.hosts.agents.placement.scenes import demands
 

@@ -11,33 +11,33 @@ from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any
 
-from quorate.core import codec
-from quorate.core.admission import LineStatistics
+from quorate.core.calls.admission import LineStatistics
 from quorate.core.errors import AgentNotFound, Fenced, Moved, QuorateError, StartFailed
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
+from quorate.core.values import codec
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
 from quorate.hosts.agents.activation.handled_tells import HandledTells
 from quorate.hosts.agents.activation.yielding import TurnGate
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.health.monitor import HealthMonitor
 from quorate.hosts.agents.health.restarts import Restarts
 from quorate.hosts.agents.health.state_copies import StateCopies
 from quorate.hosts.agents.messaging.proxy import AgentProxy
+from quorate.hosts.agents.model.classes import AgentBaseTypes, Classes
+from quorate.hosts.agents.model.context import AgentSettings
+from quorate.hosts.agents.model.departure import Departure
+from quorate.hosts.agents.model.lifecycle import LifecycleEvent
+from quorate.hosts.agents.model.message import Message
+from quorate.hosts.agents.model.start_spec import spec_of
+from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.state.memory import AgentMemory
-from quorate.hosts.model.classes import AgentBaseTypes, Classes
-from quorate.hosts.model.context import AgentSettings
-from quorate.hosts.model.departure import Departure
-from quorate.hosts.model.lifecycle import LifecycleEvent
-from quorate.hosts.model.message import Message
-from quorate.hosts.model.start_spec import spec_of
-from quorate.hosts.model.turn import Turn, current_turn
+from quorate.hosts.api.agent import Agent
 from quorate.hosts.user_code.failures import as_agent_error
 from tests.core.group.fake_group import MiniGroup, MiniHost
 from tests.core.group.virtual import run_virtual

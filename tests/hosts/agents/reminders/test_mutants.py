@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from quorate.core.machine.records import AgentRecord
-from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.reminders import due_times
 from quorate.hosts.agents.reminders.due_queue import Delivery, Key
 from quorate.hosts.agents.reminders.reminders import Reminders
-from quorate.hosts.model.turn import current_turn
+from quorate.hosts.api.agent import Agent
 from tests.hosts.agents.reminders.fake_cluster import FakeCluster, run_on_fakes
 
 fails_first: list[str] = []

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import LimitExceeded, UsageError
-from quorate.hosts.agents.api.agent import Agent
-from quorate.hosts.model.durable_message import DEAD, RETRY
+from quorate.hosts.agents.model.durable_message import DEAD, RETRY
+from quorate.hosts.api.agent import Agent
 from tests.hosts.agents.reminders.fake_cluster import FakeCluster, run_on_fakes
 
 pytestmark = pytest.mark.runner(run=run_on_fakes)

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from quorate.core.errors import Fenced, LimitExceeded, UsageError
-from quorate.hosts.agents.api.agent import Agent
 from quorate.hosts.agents.reminders.timers import TIMERS_PER_AGENT_MAX, Timers
+from quorate.hosts.api.agent import Agent
 from tests.hosts.agents.reminders.fake_cluster import FakeCluster, run_on_fakes
 
 pytestmark = pytest.mark.runner(run=run_on_fakes)

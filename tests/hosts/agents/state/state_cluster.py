@@ -16,9 +16,9 @@ from quorate.core.group.agent_commands import Bindings
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord
 from quorate.core.wire.port_allocator import free_addresses
+from quorate.hosts.agents.model.turn import current_turn
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.states import AgentStates
-from quorate.hosts.model.turn import current_turn
 from tests.scenarios import SCENARIO_S
 
 MIB = 1 << 20

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from quorate.consistency import crdt as crdts
 from quorate.consistency.replica.states import BESIDE_LOGS, CrdtState
 from quorate.consistency.ring.placement import point
-from quorate.core import codec
 from quorate.core.errors import CorruptStorage, LimitExceeded, UsageError
+from quorate.core.values import codec
 from quorate.hosts.agents.state.buffer import Dots, Draft
 from quorate.hosts.agents.state.cleanup import is_left
 from quorate.hosts.agents.state.keys import STORE, Keys, Usage, base36, incarnation_of, scope_of

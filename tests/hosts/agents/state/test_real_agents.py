@@ -8,9 +8,9 @@ from typing import Any
 from quorate import Cluster, Host
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.errors import AgentError, QuorateError, UsageError
-from quorate.hosts.agents.api.agent import Agent
+from quorate.hosts.agents.model.hooks import shared
 from quorate.hosts.agents.state.keys import NAMESPACE
-from quorate.hosts.model.hooks import shared
+from quorate.hosts.api.agent import Agent
 from tests.scenarios import FAST
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorate.consistency.replica.definitions import StoreDef
-from quorate.core import codec
+from quorate.core.values import codec
 from quorate.hosts.agents.state import recovery_rpc
 from quorate.hosts.agents.state.keys import STORE
 from tests.consistency.replica.replica_tools import ReplicaCluster

@@ -16,12 +16,12 @@ from quorate.consistency.crdt import sets
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.store.waits import DurableQueue
 from quorate.consistency.versions.hlc import ClockAhead
-from quorate.core import codec
 from quorate.core.machine import commands
+from quorate.core.values import codec
 from quorate.hosts.agents.activation import turn_runner
+from quorate.hosts.agents.model import envelope
 from quorate.hosts.agents.state import buffer, progress
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE
-from quorate.hosts.model import envelope
 from tests.async_tests import run_test
 from tests.hosts.agents.state.state_cluster import Agent, StateCluster
 from tests.scenarios import FAST

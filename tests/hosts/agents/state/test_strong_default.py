@@ -15,7 +15,7 @@ from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.recovery import Recovery
 from quorate.hosts.agents.state.recovery_rpc import RecoveryRpc
 from tests.async_tests import run_test
-from tests.hosts.agents.runs.hosts import one_on_b, pause
+from tests.hosts.runs.hosts import one_on_b, pause
 
 receipts = []
 

@@ -1,0 +1,1 @@
+"""What all public calls share: retries, admission control and pages."""

@@ -1,0 +1,65 @@
+"""Releases locks and leases in the background after a call ends, times out or is cancelled.
+
+Each release is retried until the group answers, so a lost response leaks nothing. A cancelled
+caller does not wait for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
+from quorate.core.group.task_set import TaskSet
+from quorate.core.group.transport import GroupTransport
+from quorate.core.machine.commands import Command
+from quorate.core.machine.results import Result
+from quorate.core.system.tasks import cancel_and_wait
+
+T = TypeVar("T")
+TRY_S = 2.0
+PAUSE_S = 0.5
+SIZE_BYTES = 64
+
+
+class BackgroundReleases:
+    """The background cleanup commands of one host."""
+
+    def __init__(self, group: GroupTransport) -> None:
+        self._group = group
+        self._tasks = TaskSet(group.own_loop, "undo")
+
+    def soon(self, command: Command) -> asyncio.Task[Result | None]:
+        """Propose the command in a task that retries, and returns the result if there is one."""
+        return self._tasks.spawn(self.until_answered(command))
+
+    def run(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Like `soon`, for cleanup that needs more than one command."""
+        return self._tasks.spawn(work)
+
+    async def until_answered(self, command: Command) -> Result | None:
+        """Repeat the command, and return the result of its last attempt if there is one."""
+        with self._group.error_log.retries("the release of a lock or lease") as failed:
+            while not self._group.stopped:
+                try:
+                    return (await self._group.propose(command, SIZE_BYTES, TRY_S))[2]
+                except RemovedFromCluster:
+                    break
+                except Unavailable as error:
+                    failed(error)
+                    await asyncio.sleep(PAUSE_S)
+                except QuorateError:
+                    break
+        return None
+
+    async def stop(self) -> None:
+        """Give the pending cleanups the time of one attempt, then cancel them."""
+        if self._tasks:
+            _, late = await asyncio.wait(self._tasks, timeout=TRY_S)
+            await cancel_and_wait(late)
+
+    @property
+    def waiting(self) -> int:
+        """The number of unfinished cleanups."""
+        return len(self._tasks)

@@ -1,0 +1,74 @@
+"""Sequences of unique numbers, reserved in blocks to avoid a write for each number.
+
+Numbers come only from a block whose increment was confirmed. A block leaves a gap if its
+confirmation is lost or its handle is dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from quorate.core.errors import QuorateError, Timeout
+from quorate.core.group.transport import GroupTransport
+from quorate.core.machine import argument_checks
+from quorate.core.system.timeouts import time_limit
+
+BLOCK_NUMBERS_MAX: Final = 1_000_000_000
+
+
+class Numbers:
+    """A generator of numbers that are unique in the cluster. Get one from `KV.sequence`."""
+
+    def __init__(
+        self, way: GroupTransport, add: Callable[[int, float], Awaitable[int]], block: int
+    ) -> None:
+        argument_checks.integer("block", block, 1, BLOCK_NUMBERS_MAX)
+        self._transport = way
+        self._add = add
+        self._block = block
+        self._given: int = 0
+        self._last: int = 0
+        self._fetched_in = way.group_changes
+        self._fetching = asyncio.Lock()
+
+    async def next(self, *, timeout: float | None = None) -> int:
+        """Get the next number, reserving a new block if necessary. It is always safe to retry.
+
+        Args:
+            timeout: Seconds to wait for a new block. Defaults to the host's `timeout_s`.
+
+        Returns:
+            A positive integer, higher than all that this generator returned before.
+
+        Raises:
+            WrongType: The sequence's key does not hold an integer.
+            Unavailable: The cluster did not answer in time.
+        """
+        self._transport.own_loop.check()
+        if self._is_used_up():
+            seconds = self._transport.seconds(timeout)
+            try:
+                async with time_limit(seconds), self._fetching:
+                    while self._is_used_up():
+                        await self._fetch(seconds)
+            except TimeoutError as error:
+                if isinstance(error, QuorateError):
+                    raise
+                raise Timeout(
+                    f"the sequence could not reserve numbers within {seconds:g} s"
+                ) from None
+        self._given += 1
+        return self._given
+
+    def _is_used_up(self) -> bool:
+        """Return whether a new block is needed. A restore may have freed the old one."""
+        return self._given == self._last or self._fetched_in != self._transport.group_changes
+
+    async def _fetch(self, seconds: float) -> None:
+        group_changes = self._transport.group_changes
+        last = await self._add(self._block, seconds)
+        if self._fetched_in != self._transport.group_changes and last - self._block < self._last:
+            last = await self._add(max(self._last - last, 0) + self._block, seconds)
+        self._given, self._last, self._fetched_in = last - self._block, last, group_changes

@@ -1,0 +1,250 @@
+"""`kv.follow` and `registry.follow`: an in-memory copy of a range that keeps itself up to date.
+
+The copy lists the keys and then watches from that revision. A key never reverts to an older value,
+and readers in any thread see each revision atomically. Updates stop when the last reference to the
+copy is dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import weakref
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
+from contextlib import suppress
+from copy import copy, deepcopy
+from typing import Any, Final, NamedTuple, cast
+
+from quorate.core.calls.pagination import Page
+from quorate.core.errors import (
+    Compacted,
+    ConfigError,
+    LimitExceeded,
+    QuorateError,
+    Stopped,
+    Unavailable,
+    UsageError,
+)
+from quorate.core.group.fingerprints import Attempt, attempting
+from quorate.core.group.large_values import Collected
+from quorate.core.group.transport import GroupTransport
+from quorate.core.group.watch import Watch, as_type
+from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.records import Event
+from quorate.core.values.codec import decode_value, recode, show_value
+from quorate.core.values.typed import V
+
+PAGE_KEYS: Final = 1000
+AGAIN_S: Final = 0.5
+ReadPage = Callable[[str, int], Awaitable[Page[Any]]]
+"""Takes (after, limit). Each row is a tuple that begins with a key and its value."""
+
+
+class _Encoded(NamedTuple):
+    """A list or dict. Decoding it for each reader is much faster than `deepcopy`."""
+
+    data: bytes
+
+
+class _Keeper:
+    def __init__(self, transport: GroupTransport, read: ReadPage, kind: type[Any] | None) -> None:
+        self.kind = kind
+        self._transport = transport
+        self._loaded_in = transport.group_changes
+        self._read = read
+        self.lock = threading.Lock()
+        self.values: dict[str, Any] = {}
+        self.cursor = 0
+        self.ended: QuorateError | None = None
+        self.rejection: ConfigError | None = None
+        """Why the hosts reject the client's token or certificate. A successful load clears it."""
+        self._page_ends: list[str] = []
+        self._page_cursors: list[int] = []
+        """The cursor of each page. A page already includes the changes before its cursor."""
+
+    async def load(self) -> None:
+        pages: list[Page[Any]] = []
+        after, limit, group_changes = "", PAGE_KEYS, self._transport.group_changes
+        while after is not None:
+            try:
+                with attempting(Attempt()):  # in a run's body, a replay would get old pages
+                    pages.append(await self._read(after, limit))
+                after = pages[-1].after
+            except LimitExceeded:  # too large for one response to a client
+                if limit == 1:
+                    raise
+                limit //= 10
+        self._page_ends = [page.after for page in pages if page.after is not None]
+        self._page_cursors = [page.cursor for page in pages]
+        self.values = {
+            key: self._converted(key, value) for page in pages for key, value, *_ in page
+        }
+        self.cursor, self._loaded_in = pages[0].cursor, group_changes
+
+    async def keep(self, what: str, watch: Callable[[int], Watch]) -> None:
+        error_log = self._transport.error_log
+        try:
+            while True:
+                with suppress(Compacted, Collected, ConfigError, Unavailable):
+                    changes = watch(self.cursor)
+                    while not self.rejection and self._loaded_in == self._transport.group_changes:
+                        await self._load_and_apply(await changes.take_page())
+                        self.cursor = changes.cursor
+                try:
+                    await self.load()
+                    self.rejection = None
+                    error_log.succeeded(what)
+                except Stopped:
+                    raise
+                except (ConfigError, Unavailable) as error:
+                    if isinstance(error, ConfigError):
+                        self.rejection = error
+                    error_log.ended(what, error)
+                    await asyncio.sleep(AGAIN_S)
+        except QuorateError as error:
+            self.ended = error
+        finally:
+            error_log.succeeded(what)
+
+    async def _load_and_apply(self, events: list[Event]) -> None:
+        """Apply a page of events. Of each key, only the last value is loaded."""
+        if any(event.value and is_reference(event.value) for event in events):
+            load, last = self._transport.large.load, {event.key: event for event in events}
+            events = [
+                one._replace(value=one.value and await load(one.value)) for one in last.values()
+            ]
+        self._apply(events)
+
+    def _apply(self, events: list[Event]) -> None:
+        # Conversion runs the program's validators, so it happens outside the lock.
+        changes = [
+            (one, one.value and self._converted(one.key, show_value(one.value, "key", one.key)))
+            for one in events
+            if one.revision >= self._page_cursors[bisect_left(self._page_ends, one.key)]
+        ]
+        with self.lock:
+            for event, value in changes:
+                if event.value is None:
+                    self.values.pop(event.key, None)
+                else:
+                    self.values[event.key] = value
+
+    def _converted(self, key: str, value: object) -> object:
+        if self.kind is None and isinstance(value, list | dict):
+            return _Encoded(recode(cast(object, value)))
+        try:
+            return value if self.kind is None else as_type(value, self.kind, key)
+        except UsageError as error:  # for the readers of this key; the updates must go on
+            return copy(error)  # without the traceback, which holds the whole page
+
+
+class Followed(Mapping[str, V]):
+    """A read-only mapping of full keys or names to values that keeps itself up to date.
+
+    Get one from `KV.follow` or `Registry.follow`, and read it from any thread without `await`. It
+    keeps its last contents while the cluster is unreachable. Reading raises `Stopped` once the
+    mapping, its host or its client is closed, and `ConfigError` until a rejected client is accepted
+    again. Each read returns its own copy of a value.
+
+    With `type`, reading a value that cannot be converted raises `WrongType` or `Unreadable` until
+    its key is corrected or deleted. So do `copy`, `items` and `values`. The previous value is never
+    returned in its place, and the other keys stay readable and up to date.
+    """
+
+    def __init__(self, keeper: _Keeper, stop: Callable[[], None]) -> None:
+        self._keeper = keeper
+        self._stop = weakref.finalize(self, stop)
+
+    @property
+    def cursor(self) -> int:
+        """Pass this to `watch(after=...)` to receive the changes that the mapping does not have
+        yet.
+        """
+        return self._keeper.cursor
+
+    def _values(self) -> dict[str, Any]:
+        if error := self._keeper.ended or self._keeper.rejection:
+            raise copy(error)
+        return self._keeper.values
+
+    def _own_copy(self, value: V) -> V:
+        if isinstance(value, _Encoded):
+            return decode_value(value.data)
+        if self._keeper.kind is None:
+            return value
+        if isinstance(value, UsageError):
+            raise copy(value)
+        return deepcopy(value)
+
+    def copy(self) -> dict[str, V]:
+        """Take a snapshot of the mapping.
+
+        Returns:
+            A new dict of all keys and values at one moment.
+        """
+        with self._keeper.lock:
+            values = dict(self._values())
+        return {key: self._own_copy(value) for key, value in values.items()}
+
+    def __getitem__(self, key: str) -> V:
+        with self._keeper.lock:
+            value = self._values()[key]
+        return self._own_copy(value)
+
+    def __contains__(self, key: object) -> bool:
+        with self._keeper.lock:
+            return key in self._values()
+
+    def __len__(self) -> int:
+        with self._keeper.lock:
+            return len(self._values())
+
+    def __iter__(self) -> Iterator[str]:
+        with self._keeper.lock:
+            return iter(list(self._values()))
+
+    def items(self) -> ItemsView[str, V]:
+        """Take a snapshot of the keys and values.
+
+        Returns:
+            The (key, value) pairs at one moment.
+        """
+        return self.copy().items()
+
+    def values(self) -> ValuesView[V]:
+        """Take a snapshot of the values.
+
+        Returns:
+            The values at one moment.
+        """
+        return self.copy().values()
+
+    def close(self) -> None:
+        """Stop updating the mapping. Later reads raise `Stopped`."""
+        self._keeper.ended = Stopped("this copy was closed: call follow() for another")
+        self._stop()
+
+
+async def follow(
+    transport: GroupTransport,
+    prefix: str,
+    read: ReadPage,
+    watch: Callable[[int], Watch],
+    kind: type[V] | None = None,
+    method: str = "kv.follow",
+) -> Followed[V]:
+    """Load the keys with a prefix, and keep them up to date with `watch(cursor)`."""
+    keeper = _Keeper(transport, read, kind)
+    await keeper.load()
+    what = f"the reload of {method}({prefix!r:.60})"
+    task = transport.own_loop.create_task(keeper.keep(what, watch), method)
+
+    def stop() -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            if transport.own_loop.is_free():
+                task.cancel()
+            else:
+                task.get_loop().call_soon_threadsafe(task.cancel)
+
+    return Followed(keeper, stop)

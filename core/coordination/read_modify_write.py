@@ -1,0 +1,214 @@
+"""Atomic read-modify-write of a key, with optimistic concurrency.
+
+Each attempt is a transaction that compares the revision that was read, so the function can be
+called several times. Under a request ID, each attempt has its own scope and keeps its result. A
+repeated request replays those results in order, without calling the function for them again.
+
+The first attempt of an increment is a command that cannot lose to other writers. It has the scope
+and the result of that transaction, so either can answer a repeat of the request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from quorate.core.calls.retry import Retry
+from quorate.core.errors import NotCommitted, UsageError
+from quorate.core.group import large_values
+from quorate.core.group.idempotency import key_of
+from quorate.core.group.namespaces import is_reserved
+from quorate.core.group.submitter import Applied
+from quorate.core.group.transport import GroupTransport
+from quorate.core.machine import commands, ops, results
+from quorate.core.machine.expiry import TTL_LEASE
+from quorate.core.machine.large_values import is_reference
+from quorate.core.machine.limits import IDS_MAX
+from quorate.core.machine.machine import Machine
+from quorate.core.machine.records import KvRecord
+from quorate.core.system.fence import unpinned
+from quorate.core.values import codec, typed
+from quorate.core.values.typed.defaults import own_copy
+
+CONFLICTS_MAX = 1000
+"""After this many lost compares, a deadline is no longer extended."""
+Modify = Callable[[bytes | None], bytes]
+"""Maps an encoded value, or None for a missing key, to the new one."""
+WriteExtender = Callable[[Awaitable[Applied], int], Awaitable[Applied]]
+"""Sends more writes behind that of an attempt, given the key's lease after it, and returns the
+attempt's result.
+"""
+
+
+class UpdateTarget(NamedTuple):
+    """A key, and the TTL that it gets if it has no expiry yet."""
+
+    ns: str
+    key: str
+    ttl_ms: int
+
+
+class UpdateResult(NamedTuple):
+    """The log position of an update, and the value that it wrote."""
+
+    term: int
+    index: int  # type: ignore[assignment]  # pyright: ignore[reportIncompatibleMethodOverride]
+    revision: int
+    value: Any
+
+
+async def change(
+    group: GroupTransport,
+    target: UpdateTarget,
+    modify: Modify,
+    timeout: float | None,
+    request_id: str | None = None,
+    retry: Retry | int | None = None,
+    by: int | None = None,
+    on_progress: Callable[[], float] | None = None,
+    add_writes: WriteExtender = lambda write, _: write,
+) -> UpdateResult:
+    """Replace the key's value with `modify(value)`. Pass `by` if `modify` only adds that amount.
+
+    `on_progress` is called after each compare, and returns the least seconds to go on for. Raises
+    the errors of `modify`, or `NotCommitted` if other writers win until the deadline.
+    """
+    ns, key, ttl_ms = target
+    until = group.clock.monotonic() + group.seconds(timeout)
+
+    def left() -> float:
+        return max(0.0, until - group.clock.monotonic())
+
+    def transfer_s(began: float) -> float:
+        """The default timeout does not count the time that the first attempt spends on chunks."""
+        return group.clock.monotonic() - began if timeout is None and tries == 1 else 0.0
+
+    async def new_expiry() -> int | commands.Ttl:
+        return ttl_ms and (ttl_ms, await group.ttl_start_ms(left()))
+
+    async def propose(command: commands.Command, value_bytes: int) -> Applied:
+        size_bytes = value_bytes + 2 * len(key) + 64
+        return await once.propose(
+            scope, command, size_bytes, left(), name, retry, shape=ops.TXN, intent=intent
+        )
+
+    def read(left_s: float) -> Awaitable[KvRecord | None]:
+        return group.read(level, max(0.0, left_s), Machine.kv_get, key, ns)
+
+    async def attempt() -> Applied:
+        nonlocal until, level
+        if by is not None and tries == 1:
+            with suppress(UsageError):  # `by` may not be a small integer
+                return await propose(commands.increment(key, by, await new_expiry(), ns), 0)
+        row = stored = await once.again(read, timeout=left(), request_id=name, retry=retry)
+        if row is not None and is_reference(row.value):
+            began = group.clock.monotonic()
+            row = await group.large.current_row(row, ns, timeout and left())
+            until += transfer_s(began)
+        encoded, written, lease = b"", IDS_MAX, 0  # never matches: only fetches a stored result
+        if name is None or not await group.read(
+            "local", left(), Machine.knows_request, key_of(scope, name)
+        ):
+            try:
+                encoded = modify(None if row is None else row.value)
+            except Exception:
+                if level != "local":
+                    raise
+                level = "linearizable"  # no compare will show whether the copy was stale
+                if stored == await once.again(read, timeout=left(), request_id=name, retry=retry):
+                    raise
+                return await attempt()
+            written, lease = (0, 0) if row is None else (row.mod_revision, row.lease)
+            lease = lease or await new_expiry()
+        uploads: list[bytes] = []
+        if large_values.is_large(encoded) and not is_reserved(ns):
+            commands.validate(commands.delete(key, ns))  # check the key before the upload
+            began = group.clock.monotonic()
+            encoded = await group.large.upload(encoded, timeout and left(), retry)
+            uploads, until = [encoded], until + transfer_s(began)
+        # Not the version: a key that was deleted and created again repeats its versions.
+        compare = commands.compare(key, "mod", "=", written, ns)
+        then = [commands.put(key, encoded, lease, ns), commands.get(key, ns)]
+        command = commands.with_uploads(uploads, commands.txn([compare], then))
+        kept_lease = lease if isinstance(lease, int) else TTL_LEASE
+        return await add_writes(propose(command, len(encoded)), kept_lease)
+
+    once = group.once
+    name = once.name(request_id, retry)
+    intent = request_id and [by, ttl_ms]  # a function cannot be compared
+    level = "local" if name is None else "linearizable"
+    tries = 0
+    with once.tracker.using(name):
+        while left() > 0:
+            tries += 1
+            scope = f"update\0{ns}\0{key}\0{tries}"
+            index, term, answer = await attempt()
+            revision, held, parts = results.raise_for(answer, f"change {key!r}")
+            if on_progress and tries < CONFLICTS_MAX:
+                until = max(until, group.clock.monotonic() + on_progress())
+            if held:
+                if by is not None:
+                    results.raise_for(parts[1], f"increment {key!r}")
+                wide = results.is_failed(parts[1]) or is_reference(parts[1][0])  # so not a counter
+                value = None if wide else codec.decode_value(parts[1][0])
+                return UpdateResult(term, index, revision, value)
+            behind = index > group.applied_index  # this host's disk is full, so its state lags
+            level = "linearizable" if behind else "local"
+    raise NotCommitted(
+        f"change {key!r}: other writers changed the key first in all {tries} attempts before the "
+        "deadline"
+    )
+
+
+def comparable(part: Any) -> Any:
+    """Sort the dicts of the objects in large values, which the group compares by their hash.
+
+    `part` is an encoded value or a command.
+    """
+    kind: Any = part.__class__
+    if kind is bytes:
+        is_large = len(part) > large_values.INLINE_BYTES_MAX
+        return codec.without_details(part, keeps_zones=True) if is_large else part
+    if kind in (list, tuple) and codec.find_reordered(codec.dumps(part)):
+        return kind(comparable(item) for item in part)  # pyright: ignore[reportUnknownVariableType]
+    return part
+
+
+def modified(
+    fn: Callable[[Any], Any], default: Any, kind: Any, what: str, data: bytes | None
+) -> bytes:
+    """Apply a user's function to an encoded value, or to `default`, and encode its result."""
+    if data is None:
+        return codec.encode_value(applied(fn, own_copy(default), kind, what))
+    return codec.encode_value(updated(fn, codec.read_value(data, what), kind, what))
+
+
+def updated(fn: Callable[[Any], Any], stored: Any, kind: Any, what: str) -> Any:
+    """Apply a user's function to a decoded value. Fields that `kind` does not read are kept."""
+    if kind is None:
+        return applied(fn, stored, None, what)
+    present, unread = typed.read_for_update(stored, kind, what)
+    value = applied(fn, present, kind, what)
+    if unread is None:
+        return value
+    return unread.restore(value, codec.decode_value(codec.encode_value(value)))
+
+
+def applied(fn: Callable[[Any], Any], present: Any, kind: Any, what: str) -> Any:
+    """Return `fn(present)`. Raises `UsageError` unless that is a value of the type `kind`."""
+    with unpinned():
+        value = fn(present)
+    if hasattr(value, "__await__"):
+        value.close()
+        raise UsageError(
+            f"{what}: update() takes a plain, synchronous function, not a coroutine function"
+        )
+    if value is None:
+        raise UsageError(
+            f"{what}: the function passed to update() returned None, so nothing was stored: "
+            "return the new value, or use put() to store None"
+        )
+    if kind is not None:
+        typed.check(value, kind, f"the new value of {what}")
+    return value

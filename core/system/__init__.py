@@ -1,0 +1,1 @@
+"""The process and its operating system: clocks, tasks, timeouts, forks and the current fence."""

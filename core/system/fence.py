@@ -1,0 +1,318 @@
+"""Makes the writes inside a lock's or a campaign's block conditional on that lock.
+
+The block puts its `Fence` into the context, so child tasks and threads inherit it. A write carries
+the fence's claims to the state machine, which refuses it unless all of them are held.
+
+Invariants:
+
+- A lock is released only when no write that carries its claim is in flight.
+- A write goes without that claim only after the cluster has confirmed a clean release.
+- A write counts itself before it looks at the state of a lock, and a release changes that state
+  before it looks at the count. Writes from other threads therefore need no mutex.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
+from functools import wraps
+from threading import get_ident
+from typing import Any, Final, Literal, Protocol, TypeVar, cast
+
+from quorate.core.errors import LockLost, Timeout
+from quorate.core.system.timeouts import time_limit
+
+F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
+LOST: Final = b"\0"
+"""Replaces the claims of a fence whose holder knows of a loss. It is never held."""
+ENDED: Final = "its lease expired or was revoked"
+
+
+class GroupIdentity(Protocol):
+    """The part of a group transport that identifies its cluster."""
+
+    def group_id(self) -> str: ...
+
+
+class LeaseStatus(Protocol):
+    """The part of `Lease` that this module uses."""
+
+    @property
+    def lost(self) -> str: ...
+    @property
+    def remaining(self) -> float: ...
+
+
+class Grant:
+    """One grant of a lock or a leadership, as writes see it.
+
+    A release is "draining" while it waits for the calls that began before it. It is then
+    "releasing" until the cluster answers, and further writes wait for that answer.
+
+    Args:
+        claim: The encoded claim.
+        what: Names the lock in errors.
+        cluster: The transport through which it was granted.
+        lease: Its lease, or None if the holder is a client of this host.
+        now: The monotonic clock of the lease.
+    """
+
+    def __init__(
+        self,
+        claim: bytes,
+        what: str,
+        cluster: GroupIdentity,
+        lease: LeaseStatus | None = None,
+        now: Callable[[], float] = float,
+    ) -> None:
+        self.claim = claim
+        self.what = what
+        self.cluster = cluster
+        self.now = now
+        self._group_id = cluster.group_id()
+        self._lease = lease
+        self.state: Literal["held", "draining", "releasing", "released", "lost"] = "held"
+        self.why_lost = ""
+        self.valid_until = -math.inf if lease else math.inf
+        """Until then, the lease need not be asked."""
+        self.writes: list[None] = []
+        """An item for each write in flight. Unlike a counter, a list is thread-safe."""
+        self.calls: list[None] = []
+        """Likewise for each `write_in_flight` block that began while the lock was held."""
+        self._waiters: dict[Callable[[], object], None] = {}
+
+    def is_in(self, cluster: GroupIdentity) -> bool:
+        """Return whether the lock belongs to the cluster that a transport reaches."""
+        group_id = self._group_id or self.cluster.group_id()
+        return cluster is self.cluster or "" != group_id == cluster.group_id()
+
+    def check_lease(self) -> None:
+        """Notice a lease that has run out. After a pause, its timer may not have run yet."""
+        if self._lease is not None and self.state in ("held", "draining"):
+            self.valid_until = self.now() + self._lease.remaining
+            if why := self._lease.lost:
+                self.lose(why)
+
+    def lose(self, why: str) -> None:
+        """Refuse all further writes under this grant."""
+        self.why_lost = self.why_lost or why
+        self.state = "lost"
+        self.notify()
+
+    def end(self, why_lost: str) -> None:
+        """Record the outcome of the release, which is clean without a reason for a loss."""
+        self.why_lost = self.why_lost or why_lost
+        self.state = "lost" if self.why_lost else "released"
+        self.notify()
+
+    def count_off(self, in_flight: list[None]) -> None:
+        """Remove an item from `writes` or `calls`."""
+        in_flight.pop()
+        if self._waiters and not in_flight:
+            self.notify()
+
+    def notify(self) -> None:
+        """Have each `wait_while` check its condition."""
+        for wake in list(self._waiters):
+            wake()
+
+    async def wait_while(self, condition: Callable[[], object]) -> None:
+        """Wait until a condition on this grant is false, or the grant is lost."""
+        loop, changed, thread = asyncio.get_running_loop(), asyncio.Event(), get_ident()
+
+        def wake() -> None:  # a write may run on the loop of another client, in another thread
+            if get_ident() == thread:
+                changed.set()
+            else:
+                loop.call_soon_threadsafe(changed.set)
+
+        self._waiters[wake] = None
+        try:
+            while condition() and self.state != "lost":
+                await changed.wait()
+                changed.clear()
+        finally:
+            del self._waiters[wake]
+
+    def error(self) -> LockLost:
+        return LockLost(f"{self.what} is lost: {self.why_lost}")
+
+
+class Fence:
+    """The grants on which the writes of a context depend.
+
+    Inside a `write_in_flight` block, `pinned` has the grants whose release waits for it. They fence
+    even after their release, so that what a cancelled call leaves behind is not applied.
+    """
+
+    __slots__ = ("claims", "grants", "lost", "pinned", "releasing")
+
+    def __init__(self, grants: tuple[Grant, ...], pinned: tuple[Grant, ...] | None = None) -> None:
+        self.grants = grants
+        self.pinned = pinned
+        self.lost: Grant | None = None
+        self.releasing: Grant | None = None
+        """A grant for whose release a write must wait."""
+        for grant in grants:
+            if grant.state == "lost":
+                self.lost = self.lost or grant
+            elif grant.state in ("releasing", "released") and grant not in (pinned or ()):
+                self.releasing = grant
+        self.claims = LOST if self.lost else b"".join([grant.claim for grant in grants])
+
+    def begin(self, cluster: GroupIdentity | None) -> Fence | None:
+        """Count a write to `cluster`, or to any. Return the fence to send and then `end`."""
+        is_current = True
+        for grant in self.grants:
+            grant.writes.append(None)
+            if (
+                grant.state != "held"
+                or (cluster is not None and grant.cluster is not cluster)
+                or grant.now() >= grant.valid_until
+            ):
+                is_current = False
+        if is_current:
+            return self
+        current = self.current(cluster)
+        grants = () if current is None else current.grants
+        Fence(tuple(grant for grant in self.grants if grant not in grants)).end()
+        return current
+
+    def current(self, cluster: GroupIdentity | None) -> Fence | None:
+        """Return the part of this fence that applies to a write to `cluster` now."""
+        for grant in self.grants:
+            grant.check_lease()
+        grants = tuple(
+            grant
+            for grant in self.grants
+            if (grant.state != "released" or grant in (self.pinned or ()))
+            and (cluster is None or grant.is_in(cluster))
+        )
+        return Fence(grants, self.pinned) if grants else None
+
+    def end(self) -> None:
+        """Record that the write of `begin` is no longer in flight."""
+        for grant in self.grants:
+            grant.count_off(grant.writes)
+
+    async def wait_released(self, timeout_s: float) -> float:
+        """End a write that is `releasing`, and return the seconds left to `begin` it again."""
+        self.end()
+        grant, now = self.releasing, asyncio.get_running_loop().time
+        assert grant is not None
+        until = now() + timeout_s
+        with suppress(TimeoutError):
+            async with time_limit(timeout_s):
+                await grant.wait_while(lambda: grant.state == "releasing")
+        if (left_s := until - now()) <= 0 or grant.state == "releasing":
+            raise Timeout(f"the release of {grant.what} is not confirmed yet. Nothing was written")
+        return left_s
+
+    def on_refused(self) -> LockLost:
+        """Record that the cluster has refused a write, and return its error."""
+        grant, *others = self.grants  # the answer does not say which of several is lost
+        if not others and grant.state in ("held", "draining"):
+            grant.lose(ENDED)
+        return self.error()
+
+    def error(self) -> LockLost:
+        """Return the error of a write that this fence has stopped."""
+        if self.lost is not None:
+            return LockLost(f"{self.lost.error()}. Nothing was written")
+        locks = " or ".join(grant.what for grant in self.grants)
+        return LockLost(f"{locks} is lost: {ENDED}. Nothing was written")
+
+
+current_fence: Final = ContextVar[Fence | None]("quorate_fence", default=None)
+_UNCHANGED: Final = nullcontext()
+
+
+def add_grant(grant: Grant) -> None:
+    """Fence the further writes of the current context with `grant`, too."""
+    fence = current_fence.get()
+    outer = () if fence is None else fence.grants
+    current_fence.set(Fence((*(other for other in outer if other.state != "released"), grant)))
+
+
+def remove_grant(grant: Grant) -> None:
+    """Undo `add_grant`. Blocks may end in any order."""
+    if (fence := current_fence.get()) is not None:
+        grants = tuple(other for other in fence.grants if other is not grant)
+        current_fence.set(Fence(grants) if grants else None)
+
+
+def batch_key(fence: Fence | None) -> object:
+    """Return a value that is equal for the calls that one fenced command can carry."""
+    return fence and (fence.grants, fence.pinned)
+
+
+def refuse_if_lost(cluster: GroupIdentity) -> None:
+    """Raise `LockLost` if the caller is fenced by a lock of `cluster` that is known to be lost."""
+    fence = current_fence.get()
+    if fence is not None and (fence := fence.current(cluster)) and fence.lost:
+        raise fence.error()
+
+
+def fenced_by(fence: Fence | None) -> AbstractContextManager[object]:
+    """Run a block under another caller's fence, or under none."""
+    return _UNCHANGED if fence is current_fence.get() else _fenced_by(fence)
+
+
+@contextmanager
+def _fenced_by(fence: Fence | None) -> Generator[None]:
+    token = current_fence.set(fence)
+    try:
+        yield
+    finally:
+        with suppress(ValueError):  # the coroutine is being closed from another context
+            current_fence.reset(token)
+
+
+def write_in_flight() -> AbstractContextManager[object]:
+    """Make a release wait for a block that writes after an `await`, and keep its writes fenced."""
+    fence = current_fence.get()
+    return _UNCHANGED if fence is None or fence.pinned is not None else _WriteInFlight(fence)
+
+
+def unpinned() -> AbstractContextManager[object]:
+    """Run a program's function outside `write_in_flight`, because it may start tasks."""
+    fence = current_fence.get()
+    return fenced_by(fence and Fence(fence.grants))
+
+
+class _WriteInFlight:
+    __slots__ = ("_fence", "_pinned", "_token")
+
+    def __init__(self, fence: Fence) -> None:
+        self._fence = fence
+
+    def __enter__(self) -> None:
+        self._pinned: tuple[Grant, ...] = ()
+        for grant in self._fence.grants:
+            grant.calls.append(None)
+            if grant.state == "held":
+                self._pinned += (grant,)
+            else:
+                grant.count_off(grant.calls)
+        grants = tuple(grant for grant in self._fence.grants if grant.state != "released")
+        self._token = current_fence.set(Fence(grants, self._pinned) if grants else None)
+
+    def __exit__(self, *raised: object) -> None:
+        for grant in self._pinned:
+            grant.count_off(grant.calls)
+        with suppress(ValueError):  # as in `_fenced_by`
+            current_fence.reset(self._token)
+
+
+def unfenced(method: F) -> F:
+    """Run a method without its caller's fence, because its writes are the library's own."""
+
+    @wraps(method)
+    async def call(*args: Any, **options: Any) -> Any:
+        with fenced_by(None):
+            return await method(*args, **options)
+
+    return cast(F, call)

@@ -1,0 +1,1 @@
+"""Traces, logged errors and warnings."""

@@ -1,0 +1,1 @@
+"""Users' values: their checks, their encoding, and their conversion to and from types."""

@@ -1,0 +1,525 @@
+"""Encodes values as CBOR and decodes them. No other module imports cbor2.
+
+Untrusted bytes only ever decode to plain values: None, bool, int, float, str, bytes, list, dict,
+datetime, date, Decimal and UUID. Other CBOR tags are rejected, as are trailing bytes, truncated
+items, indefinite lengths, duplicate keys, deep nesting and huge integers.
+
+`dumps` and `loads` are for messages that quorate builds itself. `encode_value` and `decode_value`
+are for users' values, and every host can decode whatever `encode_value` accepts. A value is
+validated before it is encoded, also because cbor2 recurses on the C stack: a value nested a few
+thousand levels deep would crash the process.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from datetime import datetime
+from decimal import Decimal
+from functools import lru_cache, partial
+from io import BytesIO
+from itertools import chain, pairwise
+from typing import Any, Final
+
+import cbor2
+
+from quorate.core.errors import LimitExceeded, Unreadable, UsageError  # tidy-ok: lowest layer
+from quorate.core.system.clock import fresh_random  # tidy-ok: the mark that tells leftover bytes
+from quorate.core.values.typed import as_plain  # tidy-ok: the half of this file that needs no cbor2
+from quorate.core.values.typed.details import (  # tidy-ok: as above
+    MarkedValue,
+    Reordered,
+    UnsetKey,
+    with_details,
+)
+from quorate.core.values.typed.exact_types import VISITS_MAX, exact_form  # tidy-ok: as above
+from quorate.core.values.typed.zones import (  # tidy-ok: as above
+    find_zone,
+    in_zone,
+    split_zone,
+    without_zones,
+    zoned_text,
+)
+from quorate.core.values.value_checks import (  # tidy-ok: the half of this file that needs no cbor2
+    ENCODED_BYTES_MAX,
+    FIXED_SIZE,
+    INT_BITS_MAX,
+    READ_DEPTH_MAX,
+    VALUE_DEPTH_MAX,
+    VALUE_ITEMS_MAX,
+    SizeBudget,
+    check_size,
+    check_value,
+    fits,
+    is_odd_time,
+    zone_name,
+)
+
+WRAP_BYTES_MAX: Final = 64 * 1024
+
+
+class Malformed(UsageError):
+    """The bytes are not exactly one well-formed CBOR item within the limits."""
+
+
+def _refuse_tag(value: object, immutable: bool) -> object:
+    raise ValueError("this CBOR tag is not accepted here")
+
+
+def _bounded(sign: int, bits_max: int = INT_BITS_MAX) -> Callable[[Any, bool], int]:
+    def decode(value: Any, immutable: bool) -> int:
+        if not isinstance(value, bytes) or len(value) > bits_max // 8:
+            raise ValueError(f"an integer of more than {bits_max} bits")
+        number = int.from_bytes(value, "big")
+        return number if sign > 0 else -1 - number
+
+    return decode
+
+
+# cbor2 decodes these tags by default. 5 and 30 compute with huge numbers. 28/29 and 25/256 are
+# shared references, which can expand a few bytes enormously. 35 and 36 call the regular expression
+# and MIME parsers. The rest are not needed. Unknown tags reach `tag_hook`.
+_REFUSED_TAGS: Final = (5, 25, 28, 29, 30, 35, 36, 52, 54, 256, 258, 260, 261, 43000, 55799)
+_SEMANTIC: Final = dict.fromkeys(_REFUSED_TAGS, _refuse_tag) | {2: _bounded(1), 3: _bounded(-1)}
+
+# cbor2 stops after one item without reporting the position. A small input is therefore decoded as
+# the first item of a pair whose second item is a secret marker, which reveals extra or missing
+# bytes. A large input goes through a stream decoder, to avoid the copy.
+_END_VALUE: Final = fresh_random().randbytes(8)
+_END: Final = b"\x48" + _END_VALUE
+
+_cbor_dumps = cbor2.dumps
+_cbor_loads = cbor2.loads
+
+
+def dumps(value: object) -> bytes:
+    """Encode an internal message. Use `encode_value` for a user's value.
+
+    Equal values built in the same order give equal bytes. Raises `UsageError` for a value that CBOR
+    cannot represent.
+    """
+    try:
+        return _cbor_dumps(value)
+    except (cbor2.CBORError, ValueError, TypeError, OverflowError) as error:
+        raise UsageError(f"cannot encode {type(value).__name__}: {error}") from error
+
+
+def list_of(encoded: Collection[bytes]) -> bytes:
+    """Build an encoded list from items that are already encoded, exactly as `dumps` would."""
+    return _list(len(encoded), encoded)
+
+
+def joined_lists(encoded: Collection[bytes], count: int) -> bytes:
+    """Concatenate lists encoded by `dumps`, which have `count` items in total."""
+    items = [array[1 if array[0] < 0x98 else 1 + (1 << array[0] - 0x98) :] for array in encoded]
+    return _list(count, items)
+
+
+def _list(count: int, items: Collection[bytes]) -> bytes:
+    head = _cbor_dumps(count)  # a list header is its encoded length with the 0x80 bit set
+    return b"".join((bytes((head[0] | 0x80,)), head[1:], *items))
+
+
+def loads(
+    data: bytes | bytearray | memoryview, *, depth_max: int = 32, semantic: Any = _SEMANTIC
+) -> Any:
+    """Decode exactly one item. `semantic` maps tags to their decoders. Raises only `Malformed`."""
+    try:
+        if len(data) > WRAP_BYTES_MAX:
+            return _loads_large(data, depth_max, semantic)
+        pair = _cbor_loads(
+            b"".join((b"\x82", data, _END)),
+            max_depth=depth_max + 1,
+            allow_duplicate_keys=False,
+            allow_indefinite=False,
+            tag_hook=_refuse_tag,
+            semantic_decoders=semantic,
+        )
+    except Malformed:
+        raise
+    except Exception as error:  # hostile input can make cbor2 raise any exception
+        raise Malformed(f"not valid CBOR ({len(data)} bytes): {_why(error)}") from error
+    if pair[1] != _END_VALUE:
+        raise Malformed(f"bytes are left over after the first CBOR item ({len(data)} bytes)")
+    return pair[0]
+
+
+def _loads_large(data: bytes | bytearray | memoryview, depth_max: int, semantic: Any) -> Any:
+    decoder = cbor2.CBORDecoder(
+        BytesIO(data),
+        max_depth=depth_max,
+        allow_duplicate_keys=False,
+        allow_indefinite=False,
+        tag_hook=_refuse_tag,
+        semantic_decoders=semantic,
+    )
+    value = decoder.decode()
+    try:
+        decoder.read(1)
+    except cbor2.CBORDecodeEOF:
+        return value
+    raise Malformed(f"bytes are left over after the first CBOR item ({len(data)} bytes)")
+
+
+def _why(error: BaseException) -> str:
+    cause = error.__cause__
+    return f"{error}: {cause}" if isinstance(cause, Exception) else str(error)
+
+
+# --- users' values --------------------------------------------------------------------------------
+
+
+def encode_value(
+    value: object, *, depth_max: int = VALUE_DEPTH_MAX, keeps_unset: bool = False
+) -> bytes:
+    """Encode a user's value.
+
+    The supported types are None, bool, int (up to 4096 bits), float, str, bytes, bytearray (decoded
+    as bytes), list, tuple (decoded as a list), dict, datetime (naive, or with its zone),
+    date, Decimal and UUID. An instance of a subclass is decoded as the base type. Dataclasses, enum
+    members, sets and models are decoded as plain values (see `core/values/typed`). `keeps_unset` also
+    records which fields of a model were not set.
+
+    Compare two results only after `without_details`.
+
+    Raises:
+        UsageError: The value has an unsupported type. The message names its path in the value.
+        LimitExceeded: The value has a cycle, or too many levels, items or bytes.
+    """
+    try:
+        kind = type(value)
+        if (
+            ((kind is str or kind is bytes) and len(value) <= ENCODED_BYTES_MAX)  # pyright: ignore[reportArgumentType]
+            or (kind is int and -1 < value < 1 << 64)  # pyright: ignore[reportOperatorIssue]
+            or kind in FIXED_SIZE
+            or fits(value, depth_max)
+        ):
+            return _cbor_dumps(value)
+        if isinstance(value, MarkedValue):
+            return value.data
+        try:
+            plain = exact_form(value, SizeBudget(VISITS_MAX), depth_max - 1)
+            data = _cbor_dumps(plain)
+            if len(data) <= VALUE_ITEMS_MAX or fits(plain, depth_max - 1):  # a byte for each item
+                return data
+        except Exception as error:  # the walks below are needed
+            if isinstance(error, LimitExceeded):
+                check_size(value, depth_max)
+        with suppress(Exception):  # the general path finds another form, or the reason
+            plain = exact_form(value, SizeBudget(VISITS_MAX))
+            if fits(plain, depth_max - 1):  # a member of an enum counts as a level
+                detailed = with_details(value, plain, keeps_unset)
+                return _cbor_dumps(plain) if detailed is plain else recode(detailed)
+        data = recode(with_details(value, _plain(value, depth_max), keeps_unset))
+        decode_value(data)
+    except Malformed as error:
+        raise UsageError(
+            f"the value can be encoded but could not be decoded again: {error}"
+        ) from error
+    except UnicodeEncodeError as error:
+        check_value(value, depth_max)
+        raise UsageError(f"a string in the value is not valid Unicode: {error}") from error
+    except (cbor2.CBORError, TypeError, OverflowError) as error:
+        raise UsageError(f"the value cannot be encoded: {error}") from error
+    return data
+
+
+def _plain(value: object, depth_max: int) -> object:
+    """Validate the value, and convert declared types such as dataclasses to plain values."""
+    check_size(value, depth_max)
+    if check_value(value, depth_max):
+        return value
+    try:
+        made = as_plain(value)
+    except LimitExceeded:
+        raise
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"the value cannot be stored or sent: {error}") from error
+    if not fits(made, depth_max):
+        check_value(made, depth_max)
+    return made
+
+
+def recode(value: object) -> bytes:
+    """Encode values that came from `decode_value`, without validating them again.
+
+    Raises `UsageError` if they cannot be encoded.
+    """
+    try:
+        return _cbor_dumps(value, encoders=_WITH_CARE)
+    except (cbor2.CBORError, ValueError, TypeError, OverflowError) as error:
+        raise UsageError(f"the value cannot be encoded: {error}") from error
+
+
+def _is_one_scalar(data: bytes | bytearray | memoryview) -> bool:
+    """Return whether `data` is exactly one integer, one short string or None.
+
+    No limit of `loads` applies to these, and setting the limits costs more than decoding.
+    """
+    size = len(data)
+    if not size or data[0] >= 0x80:
+        return data == b"\xf6"
+    info = data[0] & 31
+    if data[0] < 0x40:
+        return size == (1 if info < 24 else 1 + (1 << info - 24)) and info < 28
+    return size == 1 + info if info < 24 else info == 24 and size > 1 and size == 2 + data[1]
+
+
+def decode_value(data: bytes | bytearray | memoryview) -> Any:
+    """Decode the output of `encode_value`. Raises `Malformed`."""
+    if _is_one_scalar(data):
+        try:
+            return _cbor_loads(data)
+        except (cbor2.CBORError, ValueError):
+            pass  # `loads` reports the error below
+    try:
+        return loads(data, depth_max=READ_DEPTH_MAX, semantic=_USUAL)
+    except Malformed:
+        pass
+    return loads(data, depth_max=READ_DEPTH_MAX, semantic=_RARE)
+
+
+def read_value(data: bytes, kind: str, name: str = "") -> Any:
+    """Decode a stored value. Raises `Unreadable`, with `kind` and `name` in its message."""
+    try:
+        return decode_value(data)
+    except Malformed as error:
+        raise Unreadable(
+            f"{f'{kind} {name!r}' if name else kind} cannot be read by this host: another version "
+            f"wrote it, or it is damaged ({error}); upgrade the host, or overwrite or delete the "
+            "value",
+            bytes(data),
+        ) from error
+
+
+def show_value(data: bytes, kind: str, name: str = "") -> Any:
+    """Like `read_value`, but return the `Unreadable` error instead of raising it."""
+    try:
+        return read_value(data, kind, name)
+    except Unreadable as error:
+        return error
+
+
+def show_parts(data: bytes, what: str) -> Any:
+    """Decode an internal record that contains a user's value.
+
+    If a list cannot be decoded whole, its items are decoded one by one, and an `Unreadable`
+    replaces each item that fails.
+    """
+    try:
+        return decode_value(data)
+    except Malformed:
+        ends = [1]
+    while ends[-1] < len(data):
+        ends.append(_end_of_item(data, ends[-1]))
+    if data[:1] != bytes([0x7F + len(ends)]) or ends[-1] != len(data):  # not a short list
+        return show_value(data, what)
+    return [show_value(data[a:b], what) for a, b in pairwise(ends)]
+
+
+def _end_of_item(data: bytes, at: int) -> int:
+    """Return the end offset of the item that starts at `at`, without decoding it."""
+    left = 1
+    while left and at < len(data):
+        kind, size = data[at] >> 5, data[at] & 31
+        at += 1
+        if size >= 24:
+            width = 1 << (size & 3)
+            size = int.from_bytes(data[at : at + width], "big")
+            at += width
+        left += (0, 0, 0, 0, size, 2 * size, 1, 0)[kind] - 1
+        at += size if kind in (2, 3) else 0
+    return at
+
+
+# --- details in which equal values differ ---------------------------------------------------------
+#
+# A mark is a length that is written in more bytes than it needs. Every CBOR decoder accepts that,
+# so the mark does not change the value. cbor2 itself never writes such a length.
+
+_UNSET: Final = b"\x7a\0\0"
+"""Starts the key of a field that was not set."""
+_REORDERED: Final = b"\xbb\0\0\0\0"
+"""Starts a map that is sorted in the form without details."""
+_MARK_TAG: Final = 6
+find_unset = re.compile(_UNSET).search
+find_reordered = re.compile(_REORDERED).search
+
+
+def _write_unset_key(encoder: cbor2.CBOREncoder, key: UnsetKey) -> None:
+    name = key.encode()
+    encoder.write(_UNSET + len(name).to_bytes(2) + name)
+
+
+@lru_cache(maxsize=1024)
+def _read_unset_key(key: str, immutable: bool) -> UnsetKey:
+    return UnsetKey(key)
+
+
+def _write_reordered(encoder: cbor2.CBOREncoder, mapping: Reordered) -> None:
+    encoder.write(_REORDERED + len(mapping).to_bytes(4))
+    for part in chain(*mapping.items()):
+        encoder.encode(part)
+
+
+def _split_at(mark: bytes, data: bytes) -> list[bytes]:
+    """Split valid CBOR before each marked item. A string or a number can contain a mark's bytes."""
+    cuts = [0]
+    at = 0
+    last = data.rfind(mark)
+    while at <= last:
+        head = data[at]
+        if head == mark[0] and data.startswith(mark, at):
+            cuts.append(at)
+        size = head & 31
+        at += 1
+        if size >= 24:
+            width = 1 << (size & 3)
+            size = int.from_bytes(data[at : at + width])
+            at += width
+        if 0x40 <= head < 0x80:
+            at += size
+    return [data[start:end] for start, end in pairwise([*cuts, len(data)])]
+
+
+def _load_marked(pieces: list[bytes], read: Callable[[Any, bool], Any]) -> Any:
+    """Decode the result of `_split_at`. A tag before each marked item passes it to `read`."""
+    tagged = bytes([0xC0 + _MARK_TAG]).join(pieces)
+    return _cbor_loads(tagged, semantic_decoders=_RARE | {_MARK_TAG: read})
+
+
+def decode_marked(data: bytes) -> Any:
+    """Like `decode_value`, but return a `MarkedValue` if the value has unset fields."""
+    plain = decode_value(data)
+    if find_unset(data) and len(pieces := _split_at(_UNSET, data)) > 1:
+        return MarkedValue(plain, data, partial(_load_marked, pieces, _read_unset_key))
+    return plain
+
+
+def without_details(data: bytes, *, keeps_zones: bool = False) -> bytes:
+    """Return the bytes that equal objects share, and that earlier releases wrote for them."""
+    if find_reordered(data) or find_unset(data):
+        with suppress(Exception):  # it is not an encoded value
+            decode_value(data)
+            pieces = _split_at(_REORDERED, data)
+            data = recode(_load_marked(pieces, lambda items, _: dict(sorted(items.items()))))
+    return data if keeps_zones else with_fixed_offsets(data)
+
+
+def with_fixed_offsets(data: bytes) -> bytes:
+    """Return an encoded value without its named zones, and any other bytes as they are."""
+    if find_zone(data):
+        with suppress(Exception):  # it is not an encoded value
+            decode_value(data)
+            pieces = _split_at(_REORDERED, data)
+            return recode(without_zones(_load_marked(pieces, lambda items, _: Reordered(items))))
+    return data
+
+
+def decode_for_comparison(data: bytes) -> Any:
+    """Decode a value without its zones, which hosts may know differently. Raises `Malformed`."""
+    value = loads(data, depth_max=READ_DEPTH_MAX, semantic=_WITHOUT_ZONES)
+    return without_zones(value) if find_zone(data) else value
+
+
+def canonical(data: bytes) -> bytes:
+    """Return the same bytes for two values that differ only in details or the order of dicts."""
+    if data[:1] >= b"\x80" or find_zone(data):
+        with suppress(Exception):  # it is not an encoded value
+            return _cbor_dumps(decode_for_comparison(data), encoders=_WITH_CARE, canonical=True)
+    return data
+
+
+def differ_only_in_order(first: bytes, second: bytes) -> bool:
+    """Return whether two values are equal, if either has a reordered dict. Never raises."""
+    return bool(find_reordered(first) or find_reordered(second)) and (
+        canonical(first) == canonical(second)
+    )
+
+
+# --- values that cbor2 does not round-trip --------------------------------------------------------
+
+_RARE_INT_BITS_MAX: Final = 1 << 16
+_UNREADABLE_TAG: Final = 0x71756F72
+"""The tag that carries an `Unreadable` placeholder between hosts."""
+
+
+class _MinusZero(int):
+    """The digits of a negative zero Decimal, encoded as an empty bignum."""
+
+
+_MINUS_ZERO: Final = _MinusZero(0)
+
+
+def _write_decimal(encoder: cbor2.CBOREncoder, value: Decimal) -> None:
+    if value or not value.is_signed():
+        encoder.encode_decimal(value)
+        return
+    encoder.write(b"\xc4\x82")
+    encoder.encode(value.as_tuple().exponent)
+    encoder.write(b"\xc2\x40")
+
+
+def _write_datetime(encoder: cbor2.CBOREncoder, value: datetime) -> None:
+    if zone_name(value) and value.utcoffset() is not None:
+        encoder.encode_semantic(0, zoned_text(value))
+    elif is_odd_time(value):
+        encoder.encode_semantic(0, value.isoformat())
+    else:
+        encoder.encode_datetime(value)
+
+
+def _write_unreadable(encoder: cbor2.CBOREncoder, value: Unreadable) -> None:
+    encoder.encode_semantic(_UNREADABLE_TAG, [str(value), value.data])
+
+
+def _read_integer(value: Any, immutable: bool) -> int:
+    return _MINUS_ZERO if value == b"" else _bounded(1, _RARE_INT_BITS_MAX)(value, immutable)
+
+
+def _read_decimal(value: Any, immutable: bool) -> Decimal:
+    exponent, number = value
+    if type(exponent) is not int or not isinstance(number, int):
+        raise ValueError("a Decimal must be an exponent and an integer")
+    _, digits, _ = Decimal(number).as_tuple()
+    return Decimal((int(number < 0 or number is _MINUS_ZERO), digits, exponent))
+
+
+def _read_instant(value: Any, immutable: bool) -> datetime:
+    return datetime.fromisoformat(split_zone(value)[0].replace("Z:", "+00:00:"))
+
+
+def _read_datetime(value: Any, immutable: bool) -> datetime:
+    instant, (_, zone) = _read_instant(value, immutable), split_zone(value)
+    return in_zone(instant, zone) if zone else instant
+
+
+def _read_unreadable(value: Any, immutable: bool) -> Unreadable:
+    text, data = value
+    return Unreadable(str(text), bytes(data))
+
+
+def _not_usual(value: Any, immutable: bool) -> int:
+    if value == b"":
+        raise ValueError("minus zero")
+    return _bounded(1)(value, immutable)
+
+
+_WITH_CARE: Final[Any] = {
+    Decimal: _write_decimal,
+    datetime: _write_datetime,
+    Unreadable: _write_unreadable,
+    UnsetKey: _write_unset_key,
+    Reordered: _write_reordered,
+}
+_USUAL: Final = _SEMANTIC | {0: _read_datetime, 2: _not_usual}
+_RARE: Final = _SEMANTIC | {
+    0: _read_datetime,
+    2: _read_integer,
+    3: _bounded(-1, _RARE_INT_BITS_MAX),
+    4: _read_decimal,
+    _UNREADABLE_TAG: _read_unreadable,
+}
+"""Also decodes values that earlier releases wrote but could not read back."""
+_WITHOUT_ZONES: Final = _RARE | {0: _read_instant}

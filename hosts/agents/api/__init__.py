@@ -1,1 +1,0 @@
-"""The public API of agents (`Agent`, `host.agents`), and the requests that it sends to hosts."""

@@ -1,0 +1,313 @@
+"""Makes the calls of a handler or a step take effect once across its attempts.
+
+An attempt may take another path than the last one, so a call is identified by its content, and by
+the number of equal calls that had an effect before it in the same attempt, since a step last saved
+its progress. The agent stores the result of an ask under that ID. Any other call leaves a receipt.
+Both name their *owner*, the job, message or run, and are kept until it is done: see
+`agents/state/deduplication.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self
+
+from quorate.core.calls.background_calls import resend, until_answered
+from quorate.core.errors import QuorateError, RunStarted, UsageError
+from quorate.core.group.fingerprints import (
+    UNKNOWN_CALLER,
+    Attempt,
+    attempting,
+    current_attempt,
+    reuse_error,
+)
+from quorate.core.group.namespaces import RECEIPTS
+from quorate.core.machine import commands
+from quorate.core.machine.machine import Machine
+from quorate.core.system.fence import unfenced
+from quorate.core.system.tasks import start_task
+from quorate.core.values import codec
+from quorate.core.values.value_checks import are_simple
+from quorate.hosts.agents.model.envelope import encode_call
+from quorate.hosts.agents.model.message import HAS_EFFECT, IMPLICIT, OWNER
+from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.agents.model.write_results import pack, unpack
+
+if TYPE_CHECKING:
+    from quorate.core.group.transport import GroupTransport
+
+log = logging.getLogger("quorate.agents")
+
+WRITES: Final = (
+    *("put", "delete", "delete_prefix", "cas", "update", "increment", "txn"),
+    *("operate", "append", "publish"),
+)
+"""The methods of `kv`, stores, event logs and topics that have an effect."""
+DISTINCT_CALLS_MAX: Final = 1_000_000
+"""The calls of an attempt that goes on beyond this are ordinary ones, or it would fill the disk."""
+RELEASE_AFTER_S: Final = 15.0
+"""How long a request ID outlasts its receipt, in case an earlier attempt's copy is on its way."""
+
+Options = dict[str, Any]
+Effect = Callable[[str], Awaitable[Any]]
+"""Makes a call under the given request ID."""
+
+
+class _Ask(Protocol):
+    @property
+    def flags(self) -> int: ...
+
+
+def arguments_digest(args: tuple[Any, ...], kwargs: Mapping[str, Any], method: str) -> str:
+    """Return a text that equal arguments have in every process. Raises `UsageError`."""
+    if not kwargs and are_simple(args):
+        return repr(args)
+    return blake2b(codec.canonical(encode_call(args, dict(kwargs), method))).hexdigest()
+
+
+def idempotent_attempt(options: Mapping[str, Any] | None = None) -> IdempotentAttempt | None:
+    """Return the attempt that makes a call, unless the call's options name a weaker delivery."""
+    work = current_attempt.get()
+    if not isinstance(work, IdempotentAttempt) or not work.is_current():
+        return None
+    return None if options and options.get("delivery") not in (None, "exactly_once") else work
+
+
+def intercept(
+    call: Callable[..., Any], args: tuple[Any, ...], options: Options
+) -> Awaitable[Any] | None:
+    """Show a write or a publish to the attempt that makes it: see `Intercept`."""
+    work = idempotent_attempt() if getattr(call, "__name__", "") in WRITES else None
+    return None if work is None else work.intercept(call, args, options)
+
+
+class IdempotentAttempt(Attempt):
+    """One attempt. Within its `with` block, it is the `current_attempt`.
+
+    Args:
+        owner: See `OWNER`.
+        part: Tells apart the pieces of work with that owner, such as the steps of a run.
+    """
+
+    has_effect = False
+    """Whether one of its calls has had an effect, in this attempt or an earlier one."""
+    is_over = False
+    """Its calls are then ordinary ones, as during a rolling upgrade. A failed attempt is not over,
+    because its thread may go on beside the next attempt."""
+    _outer: Attempt | None = None
+    _progress = ""
+
+    def __init__(self, owner: str, part: object) -> None:
+        super().__init__(owner, part)
+        self.owner = owner
+        self._part = part
+        self.storing: list[asyncio.Task[None]] = []
+        """The tells that may not be stored yet."""
+        self._turn = current_turn.get()
+        self._counts: dict[str, int] = {}
+        self._contents: dict[tuple[str, str], str] = {}
+
+    def __enter__(self) -> Self:
+        self._outer = current_attempt.get()
+        current_attempt.set(self)
+        return self
+
+    def __exit__(self, error_class: object, *_: object) -> None:
+        self.is_over |= error_class is None
+        if current_attempt.get() is self:  # a coroutine can be closed from another context
+            current_attempt.set(self._outer)
+
+    def is_current(self) -> bool:
+        """Return False in a task that has outlived the attempt, or belongs to another turn."""
+        return not self.is_over and current_turn.get() is self._turn
+
+    def leaves_to_turn(self) -> bool:
+        """Return whether a turn decides about the tell, put or publish that is being made."""
+        is_in_turn = self._turn is not None and not self._turn.closed
+        self.has_effect |= is_in_turn
+        return is_in_turn
+
+    def retry_id(self) -> str:
+        """Return the request ID with which to retry a failed job of an earlier attempt, or ""."""
+        return self.identify().hex()
+
+    def continue_from(self, progress: bytes) -> None:
+        """Count the following calls from this encoded value, at which an attempt can resume."""
+        self._progress = blake2b(codec.canonical(progress)).hexdigest()
+
+    def _claim(self, recipient: str, content: str) -> str:
+        text = f"{self.owner}\0{self._part}\0{self._progress}\0{recipient}\0{content}"
+        stem = blake2b(text.encode(errors="surrogatepass"), digest_size=12).hexdigest()
+        count = self._counts[stem] = self._counts.get(stem, 0) + 1
+        if max(count, len(self._counts)) >= DISTINCT_CALLS_MAX:
+            self.is_over = True
+            log.warning("a handler or a step has made too many calls: a retry may repeat the rest")
+        return f"{stem}-{count}"
+
+    def _unclaim(self, id_: str) -> None:
+        """Let the next equal call have the ID of one without effect, as when a handler polls."""
+        stem, _, number = id_.rpartition("-")
+        if str(self._counts.get(stem)) == number and (count := self._counts.pop(stem) - 1):
+            self._counts[stem] = count
+
+    # --- asks -------------------------------------------------------------------------------------
+
+    def begin_ask(
+        self, agent: str, method: str, args: tuple[Any, ...], kwargs: Options, options: Options
+    ) -> Options:
+        """Return the options with which to send an ask."""
+        sent = {**options, OWNER: self.owner}
+        if "request_id" not in options:
+            content = arguments_digest(args, kwargs, method)
+            sent["request_id"] = self._claim(f"ask {method} {agent}", content)
+            if "delivery" not in options:
+                sent[IMPLICIT] = 1
+        return sent
+
+    async def follow_ask(self, options: Options, answer: Awaitable[Any], ask: _Ask) -> Any:
+        """Return the answer to an ask that has these options, and note whether it had an effect."""
+        has_effect = True
+        try:
+            value = await answer
+            has_effect = IMPLICIT not in options or bool(ask.flags & HAS_EFFECT)
+            return value
+        except Exception as error:
+            has_effect = isinstance(error, RunStarted)
+            raise
+        finally:
+            self.has_effect |= has_effect
+            if not has_effect:
+                self._unclaim(options["request_id"])
+
+    # --- tells ------------------------------------------------------------------------------------
+
+    def tell(self, recipient: str, content: str, store: Effect) -> None:
+        """Start to store a tell. `store` gets the key of its receipt."""
+        self._store(self._claim(recipient, content), store)
+
+    def _store(self, id_: str, store: Effect) -> None:
+        async def repeat() -> None:
+            await unfenced(until_answered)(lambda: store(id_))
+
+        def forget(task: asyncio.Task[None]) -> None:
+            if task.cancelled() or task.exception() is None:
+                self.storing.remove(task)
+
+        self.storing.append(task := start_task(asyncio.get_running_loop(), repeat()))
+        task.add_done_callback(forget)
+
+    async def wait_stored(self) -> None:
+        """Wait until the tells so far are stored, and raise the error of one that cannot be."""
+        for task in list(self.storing):
+            if (loop := task.get_loop()) is not asyncio.get_running_loop():  # a sync client's
+                await asyncio.wrap_future(
+                    asyncio.run_coroutine_threadsafe(asyncio.wait([task]), loop)
+                )
+            elif not task.done():
+                await asyncio.wait([task])
+            task.result()
+
+    # --- puts and publishes -----------------------------------------------------------------------
+
+    async def once(
+        self, transport: GroupTransport, recipient: str, content: str, effect: Effect
+    ) -> Any:
+        """Make a call, unless an earlier attempt has, and return its first result."""
+        id_ = self._claim(recipient, content)
+        try:
+            return await self._with_receipt(transport, id_, effect)
+        except Exception:
+            self._unclaim(id_)
+            raise
+
+    async def once_under(
+        self,
+        request_id: str | None,
+        transport: GroupTransport,
+        recipient: str,
+        content: str,
+        effect: Effect,
+    ) -> Any:
+        """Like `once`, but the program's own ID identifies the call, if it has one.
+
+        Raises:
+            UsageError: This attempt has used the ID for other content. The group would not notice
+                that, if the first call was answered from its receipt.
+        """
+        if not request_id:
+            return await self.once(transport, recipient, content, effect)
+        if self._contents.get((recipient, request_id), content) != content:
+            raise reuse_error(recipient, request_id)
+        result = await self.once(transport, recipient, request_id, effect)
+        self._contents[recipient, request_id] = content
+        return result
+
+    async def _with_receipt(self, transport: GroupTransport, id_: str, effect: Effect) -> Any:
+        """The call's request ID covers the time between its effect and the receipt."""
+        with suppress(UsageError):  # another cluster, of the previous release
+            if row := await transport.read("local", None, Machine.kv_get, id_, RECEIPTS):
+                return unpack(codec.decode_value(row.value)[1])
+        result = await tracked(transport, id_, effect)
+        with suppress(QuorateError):
+            data = codec.encode_value([self.owner, pack(result)])
+            await unfenced(transport.propose)(commands.put(id_, data, ns=RECEIPTS), len(data), None)
+            release_soon(transport, id_)
+        return result
+
+    def call_as(self, options: Mapping[str, Any]) -> Attempt:
+        """Return the attempt that makes a call itself. Only the program's own ID can be reused."""
+        return Attempt(caller=self.identify() if options.get("request_id") else UNKNOWN_CALLER)
+
+    def intercept(
+        self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
+    ) -> Awaitable[Any] | None:
+        """Publish once. A weak publish could be lost after its receipt, so it gets none."""
+        self.has_effect = True
+        if call.__name__ != "publish" or self.leaves_to_turn():
+            return None
+        if options.get("consistency") not in (None, "strong"):
+            return None
+        topic, values = handle_of(call, args)
+        transport = getattr(topic, "_transport", None) or topic._group
+        named = {name: options[name] for name in ("subject", "value") if name in options}
+        content, effect = (
+            arguments_digest(values, named, "publish"),
+            self._effect(call, args, options),
+        )
+        return self.once_under(
+            options.get("request_id"), transport, f"publish {topic.name}", content, effect
+        )
+
+    def _effect(self, call: Callable[..., Any], args: tuple[Any, ...], options: Options) -> Effect:
+        async def effect(id_: str) -> Any:
+            with attempting(self.call_as(options)):
+                named = {**options, "request_id": options.get("request_id") or id_}
+                return await resend(call, *args, **named)
+
+        return effect
+
+
+def handle_of(call: Callable[..., Any], args: tuple[Any, ...]) -> tuple[Any, tuple[Any, ...]]:
+    """Return the object of a bound or unbound method's call, and the other arguments."""
+    handle = getattr(call, "__self__", None)
+    return (args[0], args[1:]) if handle is None else (handle, args)
+
+
+async def tracked(transport: GroupTransport, id_: str, effect: Effect) -> Any:
+    """Make a call whose request ID can be released. A refusal is not kept for the next attempt."""
+    transport.once.tracker.track(id_, is_remote=True)
+    try:
+        return await effect(id_)
+    except QuorateError as error:
+        if error.outcome == "not_applied":
+            transport.once.tracker.release([id_])
+        raise
+
+
+def release_soon(transport: GroupTransport, id_: str) -> None:
+    """Free the records of a request ID whose result is stored elsewhere."""
+    transport.scheduler.call_later(RELEASE_AFTER_S, lambda: transport.once.tracker.release([id_]))

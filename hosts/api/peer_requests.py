@@ -1,0 +1,345 @@
+"""Requests about agents and hosts that another host must answer.
+
+Each request is one RPC method. The responsible host answers it from memory. A request that cannot
+be delivered fails by its deadline.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from quorate.core.calls.pagination import PageBudget
+from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.errors import (
+    AgentNotFound,
+    NotFound,
+    QuorateError,
+    Refused,
+    Timeout,
+    UsageError,
+)
+from quorate.core.group.rpc import Reply, answer
+from quorate.core.group.task_set import TaskSet
+from quorate.core.system.tasks import resolve
+from quorate.core.values import codec
+from quorate.hosts.agents.directory import host_overrides
+from quorate.hosts.agents.health.latency_targets import LatencyTargets
+from quorate.hosts.agents.model.lifecycle import Status
+from quorate.hosts.user_code.failures import as_agent_error
+
+if TYPE_CHECKING:
+    from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.health.monitor import HealthMonitor
+    from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.migration.drain import Drain
+    from quorate.hosts.agents.model.context import AgentContext
+
+DESCRIBE: Final = "agent.describe"
+DRAIN: Final = "agent.drain"
+GONE: Final = "agent.gone"
+STATE: Final = "agent.state"
+SETTINGS: Final = "agent.settings"
+IS_STORED: Final = True
+"""The last argument of `SETTINGS` and `DRAIN` after an override was stored. Without it, a host
+of 0.4.0 stores the override itself."""
+GONE_TIMEOUT_S: Final = 5.0
+MAILBOX_SHOWN_MESSAGES: Final = 100
+ASK_SHARE_RATIO: Final = 0.9
+LABELS_MAX: Final = 64
+SETTING_MAX_BYTES: Final = 256 << 10
+"""A stored setting that did not fit into the host's row would keep the host from joining."""
+CONNECT_S: Final = 1.0
+"""How long the first start that hints at a host waits for the connection to that host."""
+COMING_S: Final = 2.0
+"""How long to wait for a reachable host to announce that it runs agents."""
+
+
+@dataclass(eq=False, repr=False)
+class AgentRpc:
+    """Sends this host's requests about agents, and answers those of other hosts."""
+
+    context: AgentContext
+    parts: AgentParts
+    health_monitor: HealthMonitor
+    latency_targets: LatencyTargets
+    drainer: Drain
+    is_moving: Callable[[str], bool]
+    check_hosts: Callable[[], None]
+    """Reloads the host records and notifies their listeners."""
+
+    def __post_init__(self) -> None:
+        self._host_id = self.context.host_id
+        self._group = self.context.group
+        self._now = self.context.group.clock.monotonic
+        self._tasks = TaskSet(self.context.group.own_loop, "agent request")
+        self._awaited = {self.context.host_id}
+        """Hosts whose first connection was waited for. If one is not connected now, it is down."""
+        requests = self._group.requests
+        requests.handle(DESCRIBE, self._on_describe)
+        requests.handle(DRAIN, self._on_drain)
+        requests.handle(GONE, self._on_gone)
+        requests.handle(STATE, self._on_state)
+        requests.handle(SETTINGS, self._on_settings)
+
+    def _answer(self, work: Awaitable[Any], reply: Reply) -> None:
+        self._tasks.spawn(answer(work, reply))
+
+    async def _ask(self, host: str, method: str, args: list[Any], until: float) -> Any:
+        if not (left_s := self._left_s(until)):
+            raise Timeout(f"host {host!r} could not be asked before the deadline")
+        return await self._group.requests.ask(host, method, args, left_s)
+
+    # --- one agent --------------------------------------------------------------------------------
+
+    async def describe(self, name: str, record: AgentRecord, until: float) -> dict[str, Any]:
+        """Fetch the agent's description from its host. Raises `AgentNotFound`, `Unavailable`."""
+        answer: Any = await self._ask(record.host, DESCRIBE, [name, record.epoch], until)
+        if not isinstance(answer, dict):
+            raise AgentNotFound(f"agent {name!r} does not exist")
+        return cast("dict[str, Any]", answer)
+
+    def _on_describe(self, peer: str, args: list[Any], reply: Reply) -> None:
+        self._answer(self._described(str(args[0]), int(args[1])), reply)
+
+    async def _hear_of(self, name: str, epoch: int) -> None:
+        """Catch up if the requester may know more than this host's copy of the Raft group.
+
+        The copy may lack the requester's binding, or the end of a move away from this host that the
+        target has already acknowledged.
+        """
+        found = self.parts.activations.live.get(name) or self.parts.directory.lookup(name)
+        if found is None or found.epoch < epoch or self.is_moving(name):
+            await self._group.read_point("linearizable", None)
+
+    async def _described(self, name: str, epoch: int) -> dict[str, Any] | None:
+        await self._hear_of(name, epoch)
+        here = self.parts.activations.live
+        activation = here.get(name)
+        shown: dict[str, Any]
+        if activation is not None:
+            shown = activation.describe()
+            shown["health"] = self.health_monitor.of(activation)
+            if latency_targets := self.latency_targets.of(activation.cls):
+                shown["goals"] = latency_targets
+            shown["queued"] = [
+                {
+                    "method": m.method,
+                    "kind": m.kind,
+                    "sender": "" if m.sender is None else m.sender[1],
+                }
+                for m in list(activation.queue)[:MAILBOX_SHOWN_MESSAGES]
+            ]
+            if hasattr(activation, "state"):
+                shown["state"] = activation.state.statistics()
+        else:
+            record = self.parts.directory.lookup(name)
+            if record is None:
+                return None
+            status = Status.PASSIVE.value if self.parts.lease.covers(record) else "recovering"
+            if record.status in ("failed", "starting"):
+                status = record.status
+            shown = {"name": name, "status": status, "epoch": record.epoch, "life": record.life}
+            shown |= {"kind": record.kind, "mailbox": 0, "queued": []}
+        if failure := self.health_monitor.last_failure(name, shown["life"]):
+            shown["last_failure"] = failure
+        shown["host"] = self._host_id
+        return shown
+
+    async def state(
+        self, name: str, record: AgentRecord, limit: int, until: float
+    ) -> dict[str, Any]:
+        """Fetch the agent's stored state from its host. Raises `Unavailable`."""
+        answer: Any = await self._ask(record.host, STATE, [name, record.epoch, limit], until)
+        return cast("dict[str, Any]", answer)
+
+    def _on_state(self, peer: str, args: list[Any], reply: Reply) -> None:
+        self._answer(self._inspect_state(str(args[0]), int(args[1]), int(args[2])), reply)
+
+    async def _inspect_state(self, name: str, epoch: int, limit: int) -> dict[str, Any]:
+        await self._hear_of(name, epoch)
+        activation = self.parts.activations.activation_for(name, epoch)
+        found: dict[str, Any] = {}
+        ended: asyncio.Future[BaseException | None] = self.context.loop.create_future()
+
+        async def read_state(agent: Any) -> None:
+            names: list[str] = await agent.state.keys(limit=limit + 1)
+            budget, values = PageBudget(limit), dict[str, Any]()
+            for key in names[:limit]:
+                value = await _value_of(agent.state, key)
+                if not budget.take((key, value)):
+                    break
+                values[key] = value
+            found["keys"], found["more"] = values, len(names) > len(values)
+            found["statistics"] = activation.state.statistics()
+
+        activation.post(read_state, label="inspect", done=lambda error: resolve(ended, error))
+        error = await ended
+        if error is not None:
+            raise as_agent_error(error)
+        return found
+
+    async def wait_gone(self, record: AgentRecord, until: float) -> None:
+        """Wait until a stopped agent's host knows of the stop and accepts no more messages.
+
+        If that host cannot be reached, return anyway: its lease, or the deadline, is the bound.
+        """
+        if not record.host or not self.parts.directory.runs(record):
+            return
+        with suppress(QuorateError):
+            await self._ask(record.host, GONE, [record.name, record.life], until)
+
+    def _on_gone(self, peer: str, args: list[Any], reply: Reply) -> None:
+        name, life = str(args[0]), int(args[1])
+        until = self._now() + GONE_TIMEOUT_S
+
+        async def work() -> bool:
+            while (found := self.parts.directory.lookup(name)) and found.life == life:
+                if not await self.parts.directory.wait(name, until):
+                    return False
+            return True
+
+        self._answer(work(), reply)
+
+    # --- hosts ------------------------------------------------------------------------------------
+
+    async def settings(self, host: str, change: dict[str, Any], timeout: float | None) -> None:
+        """Store a host's labels, capacity or draining flag, and wait until that is visible here.
+
+        None deletes an override. Raises `NotFound`, `UsageError`, `Unavailable`.
+        """
+        _check_settings({name: value for name, value in change.items() if value is not None})
+        self._group.own_loop.check()
+        until = self._now() + self._group.seconds(timeout)
+        await self.catch_up(until)
+        if host not in (members := self.context.members()):
+            raise NotFound(f"host {host!r} is not a member; members are {', '.join(members)}")
+        await host_overrides.store(self._group, host, change, self._left_s(until))
+        with OutcomeTracker(may_be_applied=True):
+            # A host that has just died keeps its row until its lease ends.
+            while host in self.parts.hosts.rows and not self._is_up(host):
+                if not await self.parts.hosts.changed.wait(until):
+                    raise Timeout(f"the change is stored, but host {host!r} cannot be reached")
+            if self._is_up(host):
+                await self._ask(host, SETTINGS, [{}, self._left_ms(until), IS_STORED], until)
+            await self.catch_up(until)
+
+    def _is_up(self, host: str) -> bool:
+        return host == self._host_id or self.context.is_up(host)
+
+    async def catch_up(self, until: float) -> None:
+        """Wait until this host has applied every change acknowledged earlier on any host.
+
+        Raises `Unavailable`.
+        """
+        await self._group.read_point("linearizable", self._left_s(until))
+        self.check_hosts()
+
+    async def hear_hosts(self, until: float) -> None:
+        """Make every reachable host publish its newly registered classes, and then catch up."""
+        hosts = [host for host in self.context.members() if self.context.is_up(host)]
+        max_wait = min(until, self._now() + COMING_S)
+        await asyncio.gather(
+            *(self._request_announcement(h, max_wait) for h in [self._host_id, *hosts])
+        )
+        await self.catch_up(until)
+
+    async def hear_host(self, host: str, kind: str, version: int, until: float) -> None:
+        """Give a member that has just started, or just registered a class, time to announce it."""
+        context, row = self.context, self.parts.hosts.get(host)
+        if host not in context.members():
+            return
+        connects_until = min(self._now() + CONNECT_S, (self._now() + until) / 2)
+        if host not in self._awaited:
+            await self.parts.hosts.changed.until(
+                lambda: host in self._awaited or context.is_up(host), connects_until
+            )
+            self._awaited.add(host)
+            self.parts.hosts.changed.notify()
+        if not self._is_up(host):
+            return
+        if row is None or row.classes.get(kind, 0) < version:
+            await self._request_announcement(
+                host, min(self._now() + COMING_S, (self._now() + until) / 2)
+            )
+            await self.catch_up(until)
+
+    async def _request_announcement(self, host: str, until: float) -> None:
+        with suppress(QuorateError):  # the classes of an unreachable host are of no use
+            await self._ask(host, SETTINGS, [{}, self._left_ms(until)], until)
+
+    def _left_s(self, until: float) -> float:
+        return max(0.0, until - self._now())
+
+    def _left_ms(self, until: float) -> int:
+        return max(1, int((until - self._now()) * 1000 * ASK_SHARE_RATIO))
+
+    def _on_settings(self, peer: str, args: list[Any], reply: Reply) -> None:
+        until = self._now() + int(args[1]) / 1000
+
+        async def work() -> bool:
+            if IS_STORED in args[2:]:
+                await self.catch_up(until)
+            await self.parts.lease.tell(self._left_s(until))
+            return True
+
+        self._answer(work(), reply)
+
+    async def drain(self, host: str, timeout: float | None) -> int:
+        """Move all agents off a host, and wait until lookups here show their new locations.
+
+        Raises `Timeout`, `NotFound`.
+        """
+        seconds = self.context.settings.drain_timeout_s if timeout is None else timeout
+        until = self._now() + self._group.seconds(seconds)
+        await self.settings(host, {"draining": True}, seconds)
+        if host not in self.parts.hosts.rows:
+            return 0
+        with OutcomeTracker(may_be_applied=True):  # the host stays marked as draining
+            if host == self._host_id:
+                return await self.drainer.run(until)
+            moved = int(await self._ask(host, DRAIN, [self._left_ms(until), IS_STORED], until))
+            await self.catch_up(until)
+        return moved
+
+    def _on_drain(self, peer: str, args: list[Any], reply: Reply) -> None:
+        until = self._now() + int(args[0]) / 1000
+        self._answer(self.drainer.run(until), reply)
+
+    def stop(self) -> None:
+        self._tasks.cancel()
+
+
+async def _value_of(state: Any, key: str) -> Any:
+    """Return the value of a key, or a description of the problem if it cannot be read."""
+    try:
+        entry = await state.get_entry(key, level="local")
+    except QuorateError as error:
+        return {"problem": str(error)}
+    return entry.value
+
+
+def _check_settings(change: dict[str, Any]) -> None:
+    for name, value in change.items():
+        if name == "draining":
+            if type(value) is not bool:
+                raise UsageError(f"draining must be true or false, not {value!r}")
+        elif name in ("labels", "capacity"):
+            wanted = str if name == "labels" else (int, float)
+            if not isinstance(value, dict) or len(cast("dict[str, Any]", value)) > LABELS_MAX:
+                raise UsageError(f"{name} must be a map of {LABELS_MAX} entries at most")
+            for key, one in cast("dict[Any, Any]", value).items():
+                if not isinstance(key, str) or not isinstance(one, wanted) or isinstance(one, bool):
+                    raise UsageError(
+                        f"invalid {name}[{key!r}] = {one!r}: names and label values must be "
+                        "strings, and capacities must be numbers"
+                    )
+                if not isinstance(one, str) and not one >= 0:
+                    raise UsageError(f"capacity[{key!r}] must not be below 0, got {one!r}")
+            if len(codec.encode_value(change[name])) > SETTING_MAX_BYTES:
+                raise UsageError(f"{name} must not exceed {SETTING_MAX_BYTES >> 10} KiB")
+        else:
+            raise Refused(f"a host has no setting {name!r}: use labels, capacity or draining")

@@ -1,0 +1,248 @@
+"""`Pool`: a fixed number of agents of one class, with calls load-balanced across them.
+
+Calls go directly to the members. The agent under the pool's name only keeps them alive. A member's
+load is the number of this process's calls that it has not answered, so a slow or busy member gets
+fewer calls. A call moves to another member only if it certainly did not run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import math
+import random
+from collections import Counter, deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from functools import partial
+from hashlib import blake2b
+from typing import Any, Final, Generic, Self, TypeVar, Unpack, cast
+from weakref import WeakValueDictionary
+
+from quorate.core.errors import AgentNotFound, BreakerOpen, Overloaded, StartFailed, UsageError
+from quorate.core.overload_errors import RAISED_IN
+from quorate.core.system.tasks import cancel_and_wait
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.api.agents import Start
+from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf, ProxyOf
+from quorate.hosts.api.supervisor import AGENTS_MAX, Child
+
+A = TypeVar("A", bound=Agent)
+V = TypeVar("V")
+R = TypeVar("R")
+LOAD_RATIO: Final = 1.25
+STICKY_CALLS: Final = 16
+"""A key moves off its member when that member's pending calls reach both this number and
+`LOAD_RATIO` times the mean.
+"""
+
+
+class _Members:
+    """The members of one pool and their load, shared by all its handles in this process."""
+
+    def __init__(self, proxy_of: ProxyOf, keeper: Any, cls: Any) -> None:
+        self.proxy: Callable[[str], Any] = lambda name: proxy_of(cls, name, None)
+        self.keeper = keeper
+        self._names: deque[str] = deque()
+        self._asking = asyncio.Lock()
+        self.load: Counter[str] = Counter()
+
+    async def names(self, *, fresh: bool = False) -> deque[str]:
+        """Return the cached member names. Fetching them starts the pool if necessary."""
+        if fresh or not self._names:
+            async with self._asking:
+                if fresh or not self._names:
+                    keeper = self.keeper.options(timeout=START_S, retry=10)
+                    self._names = deque(await keeper.children())
+                    self._names.rotate(random.randrange(len(self._names)))  # spread the first calls
+        return self._names
+
+    def in_order(self, key: str | None, *, strict: bool) -> list[str]:
+        """Return the members in the order to try them.
+
+        With a key, this is rendezvous hashing with the bounded loads of Mirrokni et al.
+        """
+        if key is None:
+            self._names.rotate(-1)
+            return sorted(self._names, key=self.load.__getitem__)
+        ranked = sorted(self._names, key=lambda name: blake2b(ascii((name, key)).encode()).digest())
+        bound = max(STICKY_CALLS, math.ceil(LOAD_RATIO * (self.load.total() + 1) / len(ranked)))
+        return ranked[:1] if strict else sorted(ranked, key=lambda name: self.load[name] >= bound)
+
+
+_MEMBERS: WeakValueDictionary[tuple[ProxyOf, str, Any, int], _Members] = WeakValueDictionary()
+
+
+class _Route:
+    """A proxy that chooses a member for each call."""
+
+    def __init__(self, members: _Members, key: str | None, options: dict[str, Any]) -> None:
+        self._members = members
+        self._key = key
+        self._options = options
+
+    def options(self, **options: Any) -> Self:
+        """Like `AgentProxy.options`. Calls with the same `request_id` go to the same member."""
+        return type(self)(self._members, self._key, {**self._options, **options})
+
+    def __getattr__(self, method: str) -> Any:
+        if method.startswith("_"):
+            raise AttributeError(method)
+        if method in ("tell", "ask"):
+            raise UsageError(
+                "the calls of a pool must be awaited, so tell and ask are not available; use "
+                "host.queue() for background work"
+            )
+        made = self.__dict__[method] = partial(self._call, method)
+        return made
+
+    async def _call(self, method: str, /, *args: Any, **kwargs: Any) -> Any:
+        members, named = self._members, self._options.get("request_id")
+        key = named if self._key is None else self._key
+        await members.names()
+        for name in members.in_order(key, strict=named is not None):
+            try:
+                return await self._ask(name, method, args, kwargs)
+            except (AgentNotFound, BreakerOpen, Overloaded, StartFailed) as error:
+                # A failed run sets no `RAISED_IN`, so the error must also name the member.
+                if vars(error).get(RAISED_IN) == name or repr(name) not in str(error):
+                    raise  # the method ran, and one of its own calls failed
+        await members.names(fresh=True)
+        name = members.in_order(key, strict=named is not None)[0]
+        return await self._ask(name, method, args, kwargs)
+
+    async def _ask(self, name: str, method: str, args: Any, kwargs: Any) -> Any:
+        proxy, load = self._members.proxy(name).options(**self._options), self._members.load
+        load[name] += 1
+        try:
+            return await getattr(proxy, method)(*args, **kwargs)
+        finally:
+            load[name] -= 1
+
+
+class _Everybody(_Route):
+    async def _call(self, method: str, /, *args: Any, **kwargs: Any) -> Any:
+        names = sorted(await self._members.names(fresh=True), key=lambda name: (len(name), name))
+        return await asyncio.gather(*(self._ask(name, method, args, kwargs) for name in names))
+
+
+class Pool(Blueprint, Agent, Generic[A]):
+    """A fixed number of agents of one class that share the calls made to them.
+
+    Pass a `Pool` to `agents.start`, and use the handle that it returns. The members are named
+    `name/0`, `name/1` and so on, and are restarted when they die. See `docs/reference/queues.md`.
+
+    Args:
+        cls: The class of the members, or its kind.
+        size: The number of members, from 1 to 256.
+        **start: The options of `agents.start` for each member, except `owner` and `on_orphan`.
+
+    Raises:
+        UsageError: `size` is out of range, or an option is not allowed.
+
+    Example:
+        ```python
+        class Resizer(quorate.Agent):
+            async def resize(self, path: str) -> str:
+                return f"small/{path}"
+
+
+        async def convert(host: quorate.Host) -> None:
+            pool = await host.agents.start(quorate.Pool(Resizer, size=4), "resizers")
+            print(await pool.any.resize("a.png"))
+            async for path in pool.map(Resizer.resize, ["b.png", "c.png"]):
+                print(path)
+        ```
+    """
+
+    def __init__(self, cls: type[A] | str, *, size: int, **start: Unpack[Start]) -> None:
+        if type(size) is not int or not 0 < size <= AGENTS_MAX:
+            raise UsageError(f"size= must be an integer from 1 to {AGENTS_MAX}, not {size!r:.60}")
+        self._member = Child(cls, **start)
+        self._size = size
+        self._found: _Members | None = None
+        self._name = ""
+
+    def plan(self, kind_of: KindOf) -> dict[str, Any]:
+        return {
+            "strategy": "one_for_one",
+            "size": self._size,
+            "member": self._member.words(kind_of),
+        }
+
+    def handle(self, proxy_of: ProxyOf, keeper: Any) -> Self:
+        pool, cls = copy.copy(self), self._member.what
+        key = proxy_of, keeper.name, cls, self._size
+        pool._name, pool._found = key[1], _MEMBERS.setdefault(key, _Members(proxy_of, keeper, cls))
+        pool._found.keeper = keeper
+        return pool
+
+    @property
+    def _members(self) -> _Members:
+        if self._found is None:
+            raise UsageError(
+                "this pool is not started: use the handle that `await "
+                "host.agents.start(Pool(...), name)` returns"
+            )
+        return self._found
+
+    @property
+    def name(self) -> str:
+        """The name under which the pool was started."""
+        return self._name
+
+    @property
+    def any(self) -> A:
+        """A proxy that sends each call to the member with the fewest pending calls."""
+        return cast(A, _Route(self._members, None, {}))
+
+    @property
+    def all(self) -> Any:
+        """A proxy that sends each call to every member, and returns the list of results."""
+        return _Everybody(self._members, None, {})
+
+    def at(self, key: str) -> A:
+        """Route calls by key: every host picks the same member, unless that member is overloaded.
+
+        Args:
+            key: The routing key, such as a user ID.
+
+        Returns:
+            A proxy for the key's member.
+        """
+        return cast(A, _Route(self._members, str(key), {}))
+
+    async def map(
+        self, method: Callable[[A, V], Awaitable[R]], values: Iterable[V]
+    ) -> AsyncIterator[R]:
+        """Call a method once for each value, spreading the calls over the members.
+
+        As many calls run concurrently as the pool has members. Up to four results for each member
+        are buffered. Closing the iterator cancels the remaining calls.
+
+        Args:
+            method: A method of the members' class that takes one argument.
+            values: The arguments.
+
+        Yields:
+            The results, in the order of `values`.
+
+        Raises:
+            AgentError: The method raised an exception.
+            Unavailable: A member did not answer in time.
+        """
+        call, size = getattr(self.any, method.__name__), len(await self._members.names())
+        free, calls = asyncio.Semaphore(size), deque[asyncio.Future[R]]()
+
+        async def one(value: V) -> R:
+            async with free:
+                return await call(value)
+
+        try:
+            for value in values:
+                calls.append(asyncio.ensure_future(one(value)))
+                if len(calls) >= 4 * size:
+                    yield await calls.popleft()
+            while calls:
+                yield await calls.popleft()
+        finally:
+            await cancel_and_wait(calls)

@@ -1,0 +1,399 @@
+"""`Supervisor`: an agent that restarts its child agents according to a strategy.
+
+Invariants: the supervisor owns its children and stores the incarnation of each, so the next check
+repairs an interrupted one, on any host. A death or a failed start is committed before the next
+start, which might crash this host. A running child that only lost its host is not restarted,
+because it fails over with its state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, NamedTuple, Unpack
+
+from quorate.consistency.store.levels import PlainLevel
+from quorate.core.calls.retry import Retry, backoff_s, retry_of
+from quorate.core.errors import (
+    QuorateError,
+    StartFailed,
+    Unavailable,
+    UnknownClass,
+    UsageError,
+)
+from quorate.core.overload_errors import is_plain_timeout
+from quorate.hosts.agents.model import failed_starts
+from quorate.hosts.agents.model.classes import BUILT_IN
+from quorate.hosts.agents.model.crashes import has_survived
+from quorate.hosts.agents.model.hooks import shared
+from quorate.hosts.agents.model.names import check_name
+from quorate.hosts.agents.state.interrupted_starts import WAITING, has_begun
+from quorate.hosts.api.agent import Agent
+from quorate.hosts.api.agents import Start
+from quorate.hosts.api.start_plans import START_S, Blueprint, KindOf
+
+if TYPE_CHECKING:
+    from quorate.core.machine.records import AgentRecord
+    from quorate.hosts.agents.model.context import AgentContext
+    from quorate.hosts.agents.reminders.timers import Timer
+
+STRATEGIES: Final = ("one_for_one", "one_for_all", "rest_for_one")
+AGENTS_MAX: Final = 256
+CHECK_S: Final = 2.0
+"""The period of the check for failed and unplaced children. Deaths are reported immediately."""
+CHECK_SOON_MAX_S: Final = 60.0
+"""A longer wait is ended by the periodic check."""
+NEXT_CHECK_S: Final = 0.02
+DUE_MARGIN_MS: Final = 5
+RETRY: Final = Retry(delay=0.2, delay_max=15)
+"""The default backoff after failed starts."""
+
+
+class Child:
+    """A child of a `Supervisor`, with its own start options.
+
+    Args:
+        what: An agent class, its kind, a `Pool` or a `Supervisor`.
+        **start: The options of `agents.start`, except `owner` and `on_orphan`.
+
+    Raises:
+        UsageError: An option is unknown or not allowed.
+    """
+
+    def __init__(self, what: type[Agent] | Agent | str, **start: Unpack[Start]) -> None:
+        allowed = Start.__annotations__.keys() - {"owner", "on_orphan"}
+        if unknown := start.keys() - allowed:
+            raise UsageError(f"a child takes {', '.join(sorted(allowed))}, not {min(unknown)!r}")
+        self.what = what
+        self.start = start
+
+    def words(self, kind_of: KindOf) -> list[Any]:
+        """Return the child as plain values: `[kind, options]`."""
+        if isinstance(self.what, Blueprint):
+            return [Keeper.kind, {**self.start, "args": self.what.plan(kind_of)}]
+        return [kind_of(self.what), dict(self.start)]
+
+
+class _Restart(NamedTuple):
+    """A child that is to be started."""
+
+    due_ms: int = 0
+    failures: int = 0
+    """Failed starts in a row."""
+    life: int = 0
+    """The incarnation whose failed start was counted last."""
+    losses: int = 0
+    """Starts that lost their host. Other work may be the cause, so they are counted separately."""
+
+
+class _GiveUp(Exception):
+    """Makes the supervisor stop, together with its children."""
+
+
+class Keeper(Agent):
+    """The built-in agent that runs under the name of a supervisor or a pool, on any host."""
+
+    kind = BUILT_IN
+    consistency: ClassVar[PlainLevel | None] = "strong"
+    """The default level of writes to `self.state`."""
+    eager = True
+    idle_after_s = None
+    turn_timeout_s = None
+    _next_check: Timer | None = None
+    _not_before_ms: Mapping[str, int] = {}
+    """The due times of the last turn, which hold even if its commit has failed."""
+
+    def _plan(self) -> dict[str, list[Any]]:
+        if "size" in self.args:
+            return {f"{self.name}/{n}": self.args["member"] for n in range(self.args["size"])}
+        return {f"{self.name}/{name}": words for name, words in self.args["children"]}
+
+    def _mine(self, name: str) -> AgentRecord | None:
+        record = self._activation.host.context.group.machine.agent(name)
+        return record if record is not None and f"agent:{self.name}" in record.owners else None
+
+    @property
+    def _context(self) -> AgentContext:
+        return self._activation.host.context
+
+    def _is_lost(self, name: str) -> bool:
+        record = self._mine(name)
+        return record is not None and failed_starts.is_lost_start(
+            self._context.group.machine, record
+        )
+
+    async def on_start(self) -> None:
+        """Start the children. If a host is lost, `_check_children` continues within the budget."""
+        lives: dict[str, int] = {}
+        if not any(map(self._is_lost, self._plan())):
+            for name, error in (await self._start_missing(lives, {})).items():
+                if self._is_lost(name) or failed_starts.failure_of(error).kind == "host_stopped":
+                    continue
+                if self._was_not_run(name, error):
+                    raise failed_starts.start_failed(str(error), failed_starts.NOT_RUN) from error
+                raise error
+        await self.state.put("lives", lives)
+        if len(lives) < len(self._plan()):
+            self.timer(self._check_children, after=0)
+
+    async def on_activate(self) -> None:
+        self.timer(self._check_children, every=CHECK_S)
+
+    async def on_down(self, name: str, reason: str) -> None:
+        await self._check_children()
+
+    @shared
+    async def children(self) -> list[str]:
+        """Return the names of the children, in start order."""
+        return list(self._plan())
+
+    async def _check_children(self) -> None:
+        """Count deaths and lost starts. If there are none, start the children that are due."""
+        kept: dict[str, int] = await self.state.get("lives", default={})
+        stored: dict[str, list[int]] = await self.state.get(WAITING, default={})
+        lives = dict(kept)
+        waiting = {name: _Restart(*one[: len(_Restart._fields)]) for name, one in stored.items()}
+        before = dict(waiting)
+        try:
+            await self._count_deaths(lives, waiting)
+            await self._count_lost_starts(lives, waiting)
+            has_counted = lives != kept or waiting != before
+            if not has_counted:
+                await self._restart(lives, waiting)
+        except _GiveUp as why:
+            return await self.stop(str(why))
+        self._not_before_ms = {
+            name: max(waiting.get(name, _Restart()).due_ms, self._not_before_ms.get(name, 0))
+            for name in self._plan()
+            if name not in lives
+        }
+        if lives != kept:
+            await self.state.put("lives", lives)
+        if waiting != before:
+            await self.state.put(WAITING, {name: list(one) for name, one in waiting.items()})
+            now_ms = self._context.group.time.now_ms()
+            for due_ms in {one.due_ms for name, one in waiting.items() if one != before.get(name)}:
+                if 0 < due_ms - now_ms < CHECK_SOON_MAX_S * 1000:
+                    self.timer(self._check_children, after=(due_ms - now_ms + DUE_MARGIN_MS) / 1000)
+        if has_counted:  # the restart follows in the next turn, when the count is committed
+            # This turn may still fail, so the delay and the single timer prevent a busy loop.
+            if self._next_check is not None:
+                self._next_check.cancel()
+            self._next_check = self.timer(self._check_children, after=NEXT_CHECK_S)
+        return None
+
+    def _is_alive(self, name: str, life: int) -> bool:
+        record = self._mine(name)
+        return record is not None and record.life == life and record.status != "failed"
+
+    def _due_ms(self, wait_s: float) -> int:
+        return self._context.group.time.now_ms() + max(1, int(wait_s * 1000))
+
+    def _backoff_s(self, failures: int) -> float:
+        _, first_s, max_s = self.args.get("retry") or (0, RETRY.delay, RETRY.delay_max)
+        return backoff_s(failures, first_s, max_s, self._context.group.rng.random())
+
+    async def _count_deaths(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
+        names = list(self._plan())
+        dead = [name for name in names if name in lives and not self._is_alive(name, lives[name])]
+        if not dead:
+            return
+        restarts = await self._spend(f"{dead[0]} died")
+        if self.args["strategy"] != "one_for_one":
+            dead = names[0 if self.args["strategy"] == "one_for_all" else names.index(dead[0]) :]
+        due_ms = self._due_ms(self._backoff_s(restarts)) if "retry" in self.args else 0
+        for name in dead:
+            if lives.pop(name, None) is not None and due_ms:
+                waiting[name] = _Restart(due_ms)
+
+    async def _count_lost_starts(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
+        for name in self._plan():
+            record = None if name in lives else self._mine(name)
+            last = waiting.get(name, _Restart())
+            if record is not None and record.life != last.life and self._is_lost(name):
+                counted = await self._after_failure(name, failed_starts.host_lost(name), last)
+                waiting[name] = counted._replace(life=record.life)
+
+    async def _restart(self, lives: dict[str, int], waiting: dict[str, _Restart]) -> None:
+        failed = partial(self._context.error_log.failed, is_pending=lambda: self._activation.alive)
+        try:
+            errors = await self._start_missing(lives, waiting)
+        except Unavailable as error:  # an old child could not be stopped
+            return failed(f"the supervisor {self.name!r}", error)
+        self._context.error_log.succeeded(f"the supervisor {self.name!r}")
+        for name, error in errors.items():
+            failed(f"the start of agent {name!r}", error)
+            waiting[name] = await self._after_failure(name, error, waiting.get(name, _Restart()))
+        for name in waiting.keys() & lives.keys():
+            self._context.error_log.succeeded(f"the start of agent {name!r}")
+            del waiting[name]
+        return None
+
+    def _was_not_run(self, name: str, error: QuorateError) -> bool:
+        """Return whether the cluster, and not the child's own code, kept it from starting."""
+        if isinstance(error, StartFailed) or not isinstance(error, Unavailable | UnknownClass):
+            return False
+        record = self._mine(name)
+        hangs = is_plain_timeout(error) and record is not None and record.status == "starting"
+        return not (hangs and self._context.group.quorum_reachable)
+
+    async def _after_failure(self, name: str, error: QuorateError, last: _Restart) -> _Restart:
+        """Apply the retry policy to a failed start. Raises `_GiveUp`."""
+        why, record = str(error), self._mine(name)
+        kind, wait_s = failed_starts.failure_of(error)
+        if "size" in self.args or self._was_not_run(name, error):  # a pool has no budget
+            wait_s = wait_s or failed_starts.NOT_RUN_WAIT_S
+        is_lost = kind == "host_lost"
+        if is_lost and record and has_survived(self._context.group.machine, record.lease):
+            return last._replace(life=record.life)
+        if (
+            is_lost
+            and last.losses
+            and record
+            and not has_begun(self._context.group.machine, record)
+        ):
+            return last._replace(life=record.life)  # it was still waiting for other suspects
+        if wait_s is not None:
+            return last._replace(due_ms=self._due_ms(wait_s))
+        if isinstance(error, UsageError) or kind == "permanent":
+            raise _GiveUp(f"gave up at a permanent error: {why:.300}")
+        most = self.args["budget"][0]
+        failures, losses = last.failures + (not is_lost), last.losses + is_lost
+        await self._spend(why)
+        # Slow attempts or a long backoff may never fill the window.
+        if max(failures, losses) >= min(most, self.args.get("retry", [most])[0]):
+            raise _GiveUp(f"gave up after {failures + losses} failed starts in a row: {why:.300}")
+        life = 0 if record is None else record.life
+        return _Restart(self._due_ms(self._backoff_s(failures + losses)), failures, life, losses)
+
+    async def _spend(self, why: str) -> int:
+        """Count a restart, and return the number of restarts in the window. Raises `_GiveUp`."""
+        if "size" in self.args:
+            return 0
+        now, (most, window_s) = self._context.group.time.now_ms() / 1000, self.args["budget"]
+        times = [at for at in await self.state.get("restarts", default=[]) if at > now - window_s]
+        if len(times) >= most:
+            raise _GiveUp(f"gave up after {most} restarts in {window_s:g} s: {why:.300}")
+        await self.state.put("restarts", [*times, now])
+        return len(times) + 1
+
+    async def _start_missing(
+        self, lives: dict[str, int], waiting: Mapping[str, _Restart]
+    ) -> dict[str, QuorateError]:
+        """Stop the remains of the missing children in reverse order, and start them in order.
+
+        Returns:
+            The errors, by child. The children that started are added to `lives`.
+        """
+        missing = {name: words for name, words in self._plan().items() if name not in lives}
+        for name in reversed(missing):
+            if self._mine(name) is not None:
+                await self.agents.stop(name, "restarted by its supervisor", timeout=START_S)
+
+        async def start(name: str) -> None:
+            kind, options = missing[name][0], dict[str, Any](missing[name][1])
+            if "size" in self.args:
+                options["hints"] = {"spread": self.name, **(options.get("hints") or {})}
+            # a plan is untrusted: never import its classes
+            kind = await self.agents.given_now(kind)
+            await self.agents.start(kind, name, owner=self, timeout=START_S, **options)
+            record = self._mine(name)
+            lives[name] = 0 if record is None else record.life
+            with suppress(Unavailable):  # then the periodic check notices its death
+                await self.monitor(name)
+
+        errors: dict[str, QuorateError] = {}
+        for name in missing:
+            try:
+                due_ms = max(waiting.get(name, _Restart()).due_ms, self._not_before_ms.get(name, 0))
+                if due_ms <= self._context.group.time.now_ms():
+                    await start(name)
+            except QuorateError as error:
+                errors[name] = error
+            if name not in lives and self.args["strategy"] != "one_for_one":  # later ones need it
+                break
+        return errors
+
+
+class Supervisor(Blueprint, Agent):
+    """An agent that starts child agents and restarts them when they die, as in Erlang/OTP.
+
+    Pass a `Supervisor` to `agents.start`. See `docs/reference/supervision.md`.
+
+    Args:
+        children: The children by key, in start order. They are named `name/key`.
+        restarts_max: After this many restarts within `restart_window_s`, or this many consecutive
+            failed starts of one child, the supervisor stops, and its children with it.
+        restart_window_s: Seconds for which a restart counts.
+        strategy: Which children restart when one dies: only that child (`"one_for_one"`), all of
+            them (`"one_for_all"`), or that child and the later ones (`"rest_for_one"`).
+        retry: The backoff before restarts, and the maximum number of consecutive failed starts. By
+            default a dead child restarts immediately, and only failed starts back off.
+
+    Raises:
+        UsageError: An argument is invalid.
+
+    Example:
+        ```python
+        class Db(quorate.Agent): ...
+
+
+        class Api(quorate.Agent): ...
+
+
+        async def launch(host: quorate.Host) -> None:
+            plan = quorate.Supervisor({"db": Db, "api": Api}, strategy="rest_for_one")
+            app = await host.agents.start(plan, "app")
+            print(await app.children())  # ['app/db', 'app/api']
+        ```
+    """
+
+    def __init__(
+        self,
+        children: Mapping[str, type[Agent] | Agent | Child | str],
+        *,
+        restarts_max: int = 5,
+        restart_window_s: float = 60,
+        strategy: Literal["one_for_one", "one_for_all", "rest_for_one"] = "one_for_one",
+        retry: Retry | int | None = None,
+    ) -> None:
+        if strategy not in STRATEGIES:
+            raise UsageError(f"strategy={strategy!r:.60}: use one of {', '.join(STRATEGIES)}")
+        if not hasattr(children, "items") or not 0 < len(children) <= AGENTS_MAX:
+            raise UsageError(f"a supervisor takes 1 to {AGENTS_MAX} children, as {{'db': Db}}")
+        if restarts_max not in range(10_001) or not restart_window_s > 0:
+            raise UsageError(
+                "restarts_max= must be an integer from 0 to 10000, and restart_window_s= must be "
+                "above 0"
+            )
+        self._children = {
+            check_name(key): one if isinstance(one, Child) else Child(one)
+            for key, one in children.items()
+        }
+        self._rules: dict[str, Any] = {
+            "strategy": strategy,
+            "budget": [restarts_max, restart_window_s],
+        }
+        if (retry := retry_of(retry)) is not None:
+            if retry.on is not Exception:
+                raise UsageError("a supervisor restarts after any error: omit on= from its Retry")
+            self._rules["retry"] = [retry.tries, retry.delay, retry.delay_max]
+
+    def plan(self, kind_of: KindOf) -> dict[str, Any]:
+        children = [[key, child.words(kind_of)] for key, child in self._children.items()]
+        return {**self._rules, "children": children}
+
+    if TYPE_CHECKING:
+
+        async def children(self) -> list[str]:
+            """On the proxy of a started supervisor: list its children.
+
+            Returns:
+                The full names of the children, in start order.
+
+            Raises:
+                AgentNotFound: The supervisor has stopped.
+                Unavailable: The supervisor did not answer in time.
+            """
+            ...

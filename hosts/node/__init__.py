@@ -1,0 +1,1 @@
+"""`Host` and its parts, from the data folder to membership and backups."""

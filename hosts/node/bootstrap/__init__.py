@@ -1,0 +1,1 @@
+"""How a host forms or joins its group, and catches up with it."""

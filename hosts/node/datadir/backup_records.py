@@ -1,0 +1,21 @@
+"""What the Raft group stores about backups: the time of the last one, and a restore's pause."""
+
+from __future__ import annotations
+
+from quorate.consistency.store.catalog import NAMESPACE
+from quorate.core.coordination.kv import record_of
+from quorate.core.machine.machine import Machine
+
+PAUSED_KEY = "paused"
+BACKUP_KEY = "last_backup"
+
+
+def is_paused(machine: Machine) -> bool:
+    """Return whether the cluster was restored with `paused=True`, and has not been resumed."""
+    return machine.kv_get(PAUSED_KEY, NAMESPACE) is not None
+
+
+def last_backup_s(machine: Machine) -> float:
+    """Return the Unix time of the last complete backup, or 0."""
+    row = machine.kv_get(BACKUP_KEY, NAMESPACE)
+    return 0.0 if row is None else record_of(row).value

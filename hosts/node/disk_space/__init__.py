@@ -1,0 +1,1 @@
+"""Measures a host's disk space, keeps a reserve, and reclaims free pages."""

@@ -1,0 +1,1 @@
+"""Builds, starts and stops a host's agents, runs, queues and topics."""

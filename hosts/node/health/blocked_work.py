@@ -1,0 +1,94 @@
+"""Finds the work that waits for suitable code: suspended runs, and agents whose class is missing.
+
+The runs come from the index of open runs. Only the agents without a host are read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from itertools import islice
+from typing import Any, Final
+
+from quorate.core.group.group import Group
+from quorate.hosts.agents.directory.hosts import AgentHosts
+from quorate.hosts.node.health.report import KEPT_PER_PAGE_S, PAGE_AGENTS, WALKED_AGENTS_MAX
+from quorate.hosts.runs.index import Filter, RunIndex, id_of
+from quorate.hosts.runs.rows import RUNS, read_run
+
+INDEX_SLICES_MAX: Final = 200
+"""A request waits for this much of the index to be built, and then reports what it holds."""
+EXAMPLE_RUNS_MAX: Final = 3
+EXAMPLE_CLASSES_MAX: Final = 10
+
+
+class BlockedWork:
+    """Finds the stalled work for one host.
+
+    A result is cached for longer the more rows it needed.
+    """
+
+    def __init__(self, group: Group, hosts: AgentHosts, index: RunIndex) -> None:
+        self._index = index
+        self._group = group
+        self._hosts = hosts
+        self._lock = asyncio.Lock()
+        self._found: dict[str, Any] = {}
+        self._kept_until = float("-inf")
+
+    async def find(self) -> dict[str, Any]:
+        """Return what waits for suitable code in the whole cluster.
+
+        Returns:
+            `suspended`: the number of suspended runs. `examples`: [{id, reason}] of some of them.
+            `without_class`: the number of agents whose class no host has. `missing_classes`:
+            [{reason, agents, runs}] for the classes with the most such agents.
+        """
+        async with self._lock:
+            if self._group.clock.monotonic() >= self._kept_until:
+                for _ in islice(self._index.update(ended=False), INDEX_SLICES_MAX):
+                    await asyncio.sleep(0)
+                suspended = self._suspended()
+                agents, runs = await self._agents_without_class()
+                self._found = {
+                    **suspended,
+                    "without_class": agents.total(),
+                    "missing_classes": [
+                        {"reason": reason, "agents": count, "runs": runs[reason]}
+                        for reason, count in agents.most_common(EXAMPLE_CLASSES_MAX)
+                    ],
+                }
+                pages = agents.total() // PAGE_AGENTS
+                self._kept_until = self._group.clock.monotonic() + pages * KEPT_PER_PAGE_S
+        return self._found
+
+    def _suspended(self) -> dict[str, Any]:
+        machine, wanted = self._group.machine, Filter(("suspended",))
+        ids = map(id_of, self._index.following(wanted, "", newest=False)[:EXAMPLE_RUNS_MAX])
+        records = filter(None, (machine.kv_get(id_, RUNS) for id_ in ids))
+        return {
+            "suspended": self._index.count(wanted)["suspended"],
+            "examples": [
+                {"id": one.key, "reason": read_run(one.value).suspended} for one in records
+            ],
+        }
+
+    async def _agents_without_class(self) -> tuple[Counter[str], Counter[str]]:
+        """Return reason -> number of agents, and reason -> number of their runs."""
+        agents, runs, walked = Counter[str](), Counter[str](), 0
+        leases = dict.fromkeys([0, *(lease for lease, _ in self._group.machine.agent_leases())])
+        for lease in leases:
+            after = ""
+            while not (lease and self._group.machine.lease(lease)) and walked < WALKED_AGENTS_MAX:
+                page = self._group.machine.agents_on(lease, after=after, limit=PAGE_AGENTS)
+                for one in page:
+                    if reason := self._hosts.missing_class(one):
+                        agents[reason] += 1
+                        counts = self._index.count(Filter(("waiting", "running"), one.name))
+                        runs[reason] += sum(counts.values())
+                walked += len(page)
+                if len(page) < PAGE_AGENTS:
+                    break
+                after = page[-1].name
+                await asyncio.sleep(0)
+        return agents, runs

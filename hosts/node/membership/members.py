@@ -1,0 +1,533 @@
+"""Implements `host.members`, which lists and changes the members of the Raft group.
+
+Only the leader changes the membership, one change at a time. Other hosts forward requests to it. A
+change that may or may not have happened raises `OutcomeUnknown`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Literal, Protocol, TypeVar, Unpack
+
+from quorate.core.calls.public_api import PublicApi
+from quorate.core.calls.retry import OutcomeTracker, Retry
+from quorate.core.errors import (
+    MembershipRefused,
+    NoLeader,
+    NotCommitted,
+    NotFound,
+    NotLeader,
+    OutcomeUnknown,
+    QuorateError,
+    Refused,
+    Unavailable,
+)
+from quorate.core.group.idempotency import WriteKeywords
+from quorate.core.group.rpc import Reply
+from quorate.core.raft.members import Change, Member, NotNow, address_hint
+from quorate.hosts.agents.directory import host_overrides
+from quorate.hosts.node.bootstrap.addresses import check_dialled
+from quorate.hosts.node.membership.client_redirect import ClientRedirector
+from quorate.hosts.node.membership.replica_coverage import POLL_S
+from quorate.hosts.node.membership.store_handover import HandOver, wait_for_share
+from quorate.hosts.node.membership.work_handover import WorkHandOver
+from quorate.hosts.node.runtime.runtime import Runtime
+from quorate.hosts.settings.config import check_host_id
+from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
+
+CHANGE = "change_members"
+TRANSFER = "transfer"
+RETRY_S = 0.1
+CHANGE_TIMEOUT_S = 10.0
+ANNOUNCE_TIMEOUT_S = 2.0
+CHECK_S = 1.0
+
+T = TypeVar("T")
+Role = Literal["voter", "learner"]
+
+
+class WaitUntil(Protocol):
+    """See `Host._wait_until`."""
+
+    async def __call__(self, look: Callable[[], T | None], timeout_s: float, what: str) -> T: ...
+
+
+class Members(PublicApi):
+    """Lists, adds, removes, replaces and promotes cluster members. Available as `host.members`.
+
+    Any host can make a change, because it forwards the request to the leader.
+    """
+
+    _quorate_hidden = "announce ask_leader clients keep_addresses work"
+
+    def __init__(
+        self, runtime: Runtime, *, check: Callable[[], None], wait_until: WaitUntil
+    ) -> None:
+        self._runtime = runtime
+        self._group = runtime.group
+        self._me = runtime.host_id
+        self._check, self._wait_until = check, wait_until
+        self._moved: dict[str, str] = {}
+        """New addresses that members reported to this host, to be forwarded to the leader."""
+        self._hand_over = HandOver(runtime)
+        self.clients = ClientRedirector(runtime)
+        self.work = WorkHandOver(runtime)
+        runtime.group.versions.on_rejected = runtime.changes.notify
+        runtime.group.requests.handle(CHANGE, self._on_change)
+        runtime.group.requests.handle(TRANSFER, self._on_transfer)
+
+    def list(self) -> list[Member]:
+        """List the members, without contacting other hosts.
+
+        Returns:
+            The members that this host knows, sorted by ID.
+        """
+        return list(self._runtime.configuration.members)
+
+    def get(self, host_id: str) -> Member | None:
+        """Look up a member, without contacting other hosts.
+
+        Args:
+            host_id: The ID of the member.
+
+        Returns:
+            The member, or None if this host knows no such member.
+        """
+        return self._runtime.configuration.get(host_id)
+
+    async def add(
+        self,
+        host_id: str,
+        address: str,
+        *,
+        role: Role = "voter",
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> Member:
+        """Add a host to the cluster.
+
+        Start the new host with `join=True`; it needs no `peers`. A new voter first receives the log
+        without voting, and the call returns once it has caught up and can vote. It also waits for
+        the voter's share of the stores and of agents' state, but for at most half of the time left.
+
+        Args:
+            host_id: The ID of the new host.
+            address: The "address:port" at which peers dial the new host.
+            role: "voter", or "learner" for a member that replicates the log but does not vote.
+            timeout: Seconds to wait, 10 by default.
+            request_id: Makes the call idempotent, so that it can be repeated after an unknown
+                outcome.
+            retry: The number of attempts, or a `Retry` policy. By default there is one attempt.
+
+        Returns:
+            The new member.
+
+        Raises:
+            ConfigError: The ID or the address is invalid.
+            MembershipRefused: The change is not possible now, or the new host's release is too old.
+            Unavailable: The change was not confirmed in time. If `outcome` is "applied", the host
+                was added and is promoted automatically once it has caught up.
+        """
+        check_host_id(host_id)
+        check_dialled(address)
+        once, thing, first = self._group.once, f"member\0{host_id}\0add", True
+
+        async def attempt(left_s: float) -> Member:
+            nonlocal first
+            now = asyncio.get_running_loop().time
+            until = now() + left_s
+            present = None
+            if request_id is not None or not first:
+                await self._group.read_point("linearizable", left_s)
+                if request_id is not None and once.is_done(thing, request_id):
+                    return self.get(host_id) or Member(host_id, address, role)
+                present = self.get(host_id)
+            first = False
+            if present is None or present.address != address:
+                joins = "learner" if role == "learner" else "staging"
+                self._group.versions.rejected.pop(host_id, None)
+                # A host that removed itself could no longer delete its overrides.
+                await host_overrides.prune(self._group, self._runtime.configuration.ids, left_s)
+                await self._change(Change("add", host_id, address, joins), left_s)
+            try:
+                member = await self._wait_role(host_id, role, until - now())
+            except MembershipRefused:
+                with OutcomeTracker(may_be_applied=True):
+                    await self._change(Change("remove", host_id, force=True), CHANGE_TIMEOUT_S)
+                raise
+            with OutcomeTracker(may_be_applied=True):
+                if request_id is not None:
+                    await once.first(thing, request_id, True, max(0.0, until - now()))
+                if role == "voter":
+                    await wait_for_share(self._runtime, host_id, (until - now()) / 2)
+            return member
+
+        seconds = CHANGE_TIMEOUT_S if timeout is None else timeout
+        return await once.again(attempt, timeout=seconds, request_id=request_id, retry=retry)
+
+    async def promote(self, host_id: str, **change: Unpack[WriteKeywords]) -> Member:
+        """Promote a learner to a voter.
+
+        Args:
+            host_id: The ID of the learner.
+            **change: `timeout` in seconds (10 by default), `request_id` and `retry`, as for `add`.
+
+        Returns:
+            The member, once it can vote.
+
+        Raises:
+            MembershipRefused: The host cannot be promoted.
+            Unavailable: The cluster did not answer in time. `outcome` says whether the change may
+                have happened.
+        """
+        comes_again = change.get("request_id") is not None or change.get("retry") is not None
+
+        async def attempt(left_s: float) -> Member:
+            present = self.get(host_id)
+            if not comes_again or present is None or present.role != "voter":
+                await self._change(Change("promote", host_id), left_s)
+            return await self._wait_role(host_id, "voter", left_s)
+
+        return await self._again(attempt, change)
+
+    async def remove(
+        self,
+        host_id: str,
+        *,
+        force: bool = False,
+        timeout: float | None = None,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> None:
+        """Remove a member, which may be the leader or this host.
+
+        A reachable member first sends its clients and agents to other hosts and lets its running
+        work finish, within half of `timeout`. It then hands over the store keys that no other
+        member has. Once it learns of its removal, it rejects calls. An unreachable member hands
+        nothing over. Its removal is refused if it has the last copy of some keys, and otherwise
+        loses only the updates that it never replicated.
+
+        Args:
+            host_id: The ID of the member.
+            force: Skip both preparatory steps. Store keys and updates that only this member has
+                are lost, including the eventual state of agents. If the remaining voters would lack
+                a reachable majority, also demote as many unreachable voters as necessary. Until
+                they have caught up, strong writes are on fewer disks and are lost with those disks.
+            timeout: Seconds to wait. The default is 60, or twice `drain_timeout_s` if that is more.
+            request_id: Makes the call idempotent. A repeated call does not remove a host that was
+                added again in the meantime.
+            retry: The number of attempts, or a `Retry` policy. By default there is one attempt.
+
+        Raises:
+            NotFound: The host is not a member.
+            MembershipRefused: The change is not possible, for example because no majority of the
+                remaining voters is reachable, or because it would discard the last copy of keys.
+            Timeout: The store keys were not handed over in time.
+            Unavailable: The cluster did not answer in time. `outcome` says whether the change may
+                have happened.
+        """
+        was: list[str] | None = None
+
+        async def attempt(left_s: float) -> None:
+            nonlocal was
+            if request_id is not None or was is not None:
+                await self._group.read_point("linearizable", left_s)
+            present = self.get(host_id)
+            if was is None:
+                was = await self._was(host_id, request_id, left_s)
+            if present is not None and was[0] in ("", present.folder):
+                await self._remove(host_id, left_s, force=force)
+
+        default_s = max(REMOVE_TIMEOUT_S, 2 * self._runtime.settings.drain_timeout_s)
+        seconds = default_s if timeout is None else timeout
+        await self._again(attempt, {"timeout": seconds, "request_id": request_id, "retry": retry})
+
+    async def _remove(self, host_id: str, timeout_s: float, *, force: bool) -> None:
+        now = asyncio.get_running_loop().time
+        until = now() + timeout_s
+        try:
+            if not force:
+                await asyncio.gather(
+                    self.clients.before_removing(host_id, timeout_s / 2),
+                    self.work.before_removing(host_id, timeout_s / 2, timeout_s),
+                )
+                await self._hand_over.before_removing(host_id, until - now())
+            await self._change(Change("remove", host_id, force=force), until - now())
+        except QuorateError:
+            self.work.after_failed_removal(host_id)
+            raise
+        if host_id != self._me:
+            with suppress(QuorateError):  # the next `add` deletes what is left
+                members = self._runtime.configuration.ids - {host_id}
+                await host_overrides.prune(self._group, members, max(0.0, until - now()))
+
+    async def _was(self, host_id: str, request_id: str | None, left_s: float) -> list[str]:
+        """Return [folder ID] of the member at the request's first attempt. Raises `NotFound`."""
+        present = self.get(host_id)
+        was = None if present is None else [present.folder]
+        if request_id is not None:
+            thing = f"member\0{host_id}\0remove"
+            was = await self._group.once.first(thing, request_id, was, left_s)
+        if was is None:
+            known = ", ".join(member.id for member in self.list())
+            raise NotFound(f"host {host_id!r} is not a member; members are {known or 'none'}")
+        return was
+
+    async def readdress(self, host_id: str, address: str, **change: Unpack[WriteKeywords]) -> None:
+        """Change the address at which peers dial a member.
+
+        Working connections stay open. The member overrides this address only if its own address
+        changes later.
+
+        Args:
+            host_id: The ID of the member.
+            address: The new "address:port".
+            **change: `timeout` in seconds (10 by default), `request_id` and `retry`, as for `add`.
+
+        Raises:
+            ConfigError: The address is a wildcard or has port 0.
+            MembershipRefused: The leader rejected the change.
+            Unavailable: The cluster did not answer in time. `outcome` says whether the change may
+                have happened.
+        """
+        check_dialled(address)
+        wanted = Change("readdress", host_id, address)
+        await self._again(lambda left_s: self._change(wanted, left_s), change)
+
+    async def _again(self, attempt: Callable[[float], Awaitable[T]], change: WriteKeywords) -> T:
+        if change.get("timeout") is None:
+            change["timeout"] = CHANGE_TIMEOUT_S
+        return await self._group.once.again(attempt, **change)
+
+    async def announce(self, address: str) -> None:
+        """Announce this host's new address, and retry until the group has recorded it."""
+        while (own := self.get(self._me)) is not None and own.address != address:
+            with self._group.error_log.attempt("the announcement of this host's address"):
+                if self._group.leader is None:
+                    await self._tell_everybody(address)
+                else:
+                    await self.readdress(self._me, address, timeout=ANNOUNCE_TIMEOUT_S)
+            await asyncio.sleep(RETRY_S)
+
+    async def _tell_everybody(self, address: str) -> None:
+        """Send this host's new address to every member, because it knows no leader.
+
+        The leader may be unable to dial this host, and therefore unable to reply. It still receives
+        the address, directly or through another member.
+        """
+        row = ["readdress", self._me, address, ""]
+        requests = self._group.requests
+        others = [member.id for member in self.list() if member.id != self._me]
+        asked = (requests.ask(peer, CHANGE, row, ANNOUNCE_TIMEOUT_S) for peer in others)
+        await asyncio.gather(*asked, return_exceptions=True)
+
+    async def keep_addresses(self) -> None:
+        """Keep the members' addresses in the group up to date, for as long as the host runs.
+
+        This covers this host, members that cannot reach the leader, and members that do not know
+        their own address.
+        """
+        runtime = self._runtime
+        while True:
+            moved_to = runtime.own_address.moved_to(runtime.configuration)
+            if moved_to is not None:
+                await self.announce(moved_to)
+            moved, self._moved = self._moved, {}
+            for peer, address in {**runtime.peer_book.found(), **moved}.items():
+                with self._group.error_log.attempt(f"the update of the address of host {peer}"):
+                    await self.readdress(peer, address, timeout=ANNOUNCE_TIMEOUT_S)
+            await asyncio.sleep(CHECK_S)
+
+    async def replace(
+        self, old: str, new: str, address: str, **change: Unpack[WriteKeywords]
+    ) -> Member:
+        """Add a new voter, wait until it has caught up, and then remove an old member.
+
+        Args:
+            old: The ID of the member to remove.
+            new: The ID of the new host, which was started with `join=True`.
+            address: The "address:port" at which peers dial the new host.
+            **change: `timeout`, `request_id` and `retry`, as for `add`. They apply to each step.
+
+        Returns:
+            The new member.
+
+        Raises:
+            NotFound: `old` is not a member.
+            ConfigError: The new ID or address is invalid.
+            MembershipRefused: One of the changes is not possible now.
+            Unavailable: A step was not confirmed in time. The new host may already be a member.
+        """
+        seconds = change.get("timeout")
+        await self._was(old, change.get("request_id"), self._group.seconds(seconds))
+        member = self.get(new)
+        with OutcomeTracker() as outcome:
+            if member is None or member.role != "voter":
+                member = await self.add(new, address, **change)
+                outcome.may_be_applied = True
+            await self.remove(old, **change)
+        return member
+
+    async def transfer(
+        self,
+        to: str | None,
+        timeout_s: float,
+        request_id: str | None = None,
+        retry: Retry | int | None = None,
+    ) -> str:
+        """Transfer the Raft leadership; see `Host.transfer_leadership`.
+
+        Args:
+            to: The ID of the new leader, or None for the most up-to-date voter.
+            timeout_s: Seconds to wait.
+            request_id: Makes the call idempotent, so that it can be repeated after an unknown
+                outcome.
+            retry: The number of attempts, or a `Retry` policy. By default there is one attempt.
+
+        Returns:
+            The ID of the new leader.
+
+        Raises:
+            MembershipRefused: The leadership cannot be transferred to that host now.
+            Unavailable: There is no leader, or the transfer was not confirmed in time.
+        """
+        group, term = self._group, 0
+
+        async def attempt(left_s: float) -> str:
+            nonlocal term
+            if not term:
+                term = group.term
+                if request_id is not None:
+                    term = await group.once.first("leader", request_id, term, left_s)
+            if to is None and group.term > term and group.leader is not None:
+                return group.leader  # an earlier attempt made the transfer
+            return await self._transfer(to, left_s)
+
+        return await group.once.again(
+            attempt, timeout=timeout_s, request_id=request_id, retry=retry
+        )
+
+    async def _transfer(self, to: str | None, timeout_s: float) -> str:
+        group = self._group
+        before = group.leader
+        until = asyncio.get_running_loop().time() + timeout_s
+        await self.ask_leader(TRANSFER, [to], timeout_s)
+
+        def successor() -> str | None:
+            wanted = group.leader == to if to is not None else group.leader != before
+            return group.leader if wanted else None
+
+        left = until - asyncio.get_running_loop().time()
+        what = f"the leader gave up its leadership, but {to or 'another host'} has not taken over"
+        return await self._seen(successor, left, what)
+
+    async def _wait_role(self, host_id: str, role: str, timeout_s: float) -> Member:
+        def found() -> Member | None:
+            if host_id in self._group.versions.rejected:
+                raise MembershipRefused(self._group.versions.rejected[host_id])
+            member = self.get(host_id)
+            return member if member is not None and member.role == role else None
+
+        what = f"host {host_id!r} has not become a {role} yet; it will once it has caught up"
+        if role == "voter":
+            what += f". {address_hint(host_id)}"
+        now, node = asyncio.get_running_loop().time, self._runtime.raft.node
+        until = now() + timeout_s
+        while True:
+            member = await self._seen(found, until - now(), what)
+            # The role is visible from the moment when the leader appends it, and may yet be lost.
+            if member in node.journal.configuration_at(node.commit_index)[1].members:
+                return member
+            if now() >= until:
+                raise Unavailable(what, outcome="applied")
+            await asyncio.sleep(POLL_S)
+
+    async def _seen(self, check: Callable[[], T | None], timeout_s: float, what: str) -> T:
+        """Wait until a completed change is visible here. A timeout has the outcome "applied"."""
+        try:
+            return await self._wait_until(check, timeout_s, what)
+        except NotCommitted as error:
+            raise Unavailable(str(error), outcome="applied") from None
+
+    # --- requests to the leader -------------------------------------------------------------------
+
+    async def _change(self, change: Change, timeout_s: float) -> None:
+        row: list[Any] = [change.kind, change.id, change.address, change.role]
+        if change.force:
+            row.append(True)
+        await self.ask_leader(CHANGE, row, timeout_s)
+
+    async def ask_leader(self, method: str, args: list[Any], timeout_s: float) -> Any:
+        """Send a request to the leader, and retry until the deadline while there is none.
+
+        Raises:
+            MembershipRefused, NoLeader, OutcomeUnknown: The request did not succeed.
+        """
+        group = self._group
+        loop = asyncio.get_running_loop()
+        until = loop.time() + timeout_s
+        error: QuorateError = NoLeader("no leader is known")
+        while (left := until - loop.time()) > 0:
+            self._check()
+            if group.leader is not None:
+                try:
+                    return await group.requests.ask(group.leader, method, args, left)
+                except Refused as refused:
+                    raise MembershipRefused(str(refused)) from refused
+                except Unavailable as unavailable:
+                    if unavailable.outcome != "not_applied":
+                        raise
+                    error = unavailable
+            await asyncio.sleep(min(RETRY_S, max(0.0, until - loop.time())))
+        raise error
+
+    # --- handlers on the leader -------------------------------------------------------------------
+
+    def _on_change(self, peer: str, args: list[Any], reply: Reply) -> None:
+        kind, host_id, address, role, *force = args
+        if kind in ("add", "readdress"):
+            check_dialled(str(address))
+        change = Change(kind, str(host_id), str(address), role, force=bool(force))
+        # Checked here, because the leader also knows of the removals that other callers have made.
+        is_guarded = kind == "remove" and not force and self._group.leads
+        if is_guarded and self._runtime.stores.awaits_reports(change.id):
+            reply(NotCommitted(f"the leader does not know yet which keys only {change.id!r} has"))
+            return
+        if is_guarded and self._runtime.stores.has_last_copy(change.id):
+            reply(
+                MembershipRefused(
+                    f"host {change.id!r} has the last copy of some store keys, which may include "
+                    "the eventual state of agents. Repeat the removal while that host is running, "
+                    "so that it hands them over, or accept their loss with force=True (--force)"
+                )
+            )
+            return
+
+        def done(error: Exception | None) -> None:
+            if isinstance(error, NotLeader) and kind == "readdress" and host_id == peer:
+                self._moved[peer] = address  # this host may reach the leader when the peer cannot
+            if isinstance(error, NotNow):
+                reply(NotCommitted(str(error)))  # the caller retries
+            else:
+                _answer(reply)(error)
+
+        self._runtime.raft.change_members(change, done)
+
+    def _on_transfer(self, peer: str, args: list[Any], reply: Reply) -> None:
+        (target,) = args
+        self._runtime.raft.transfer(target, _answer(reply))
+
+
+def _answer(reply: Reply) -> Callable[[Exception | None], None]:
+    def done(error: Exception | None) -> None:
+        if error is None:
+            reply(True)
+        elif isinstance(error, QuorateError):
+            reply(error)
+        else:
+            reply(OutcomeUnknown(str(error)))
+
+    return done

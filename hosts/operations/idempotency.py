@@ -1,0 +1,29 @@
+"""Lets an operation that consists of several commands honour a request ID."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from quorate.hosts.operations.call import Call
+
+T = TypeVar("T", int, bool)
+
+
+async def unless_finished(call: Call, thing: str, work: Callable[..., Awaitable[T]]) -> T:
+    """Return `work(timeout=)`, or the result of a finished request with the same ID on `thing`.
+
+    A request that did not finish runs again, so `work` must be safe to repeat.
+    """
+    from quorate.core.calls.retry import OutcomeTracker
+
+    if call.request_id is None:
+        return await work(timeout=call.timeout)
+    group = call.host.runtime.group
+    await group.read_point("linearizable", call.timeout)
+    known: Any = group.once.known_first(thing, call.request_id)
+    if known is not None:
+        return known
+    result = await work(timeout=call.timeout)
+    with OutcomeTracker(may_be_applied=True):
+        return await group.once.first(thing, call.request_id, result, call.timeout)

@@ -1,0 +1,108 @@
+"""Lists the resources and commands, and loads their declarations when they are first needed.
+
+A resource is a module of this package. Its operations are its module attributes of type
+`Operation`, and its other client calls are in `CLIENT_CALLS`.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from importlib import import_module
+from types import ModuleType
+from typing import TYPE_CHECKING, Final
+
+from quorate.core.errors import UsageError
+
+if TYPE_CHECKING:
+    from quorate.hosts.operations.operation import ClientCall, Operation
+
+WIRE_PREFIX: Final = "api."
+"""A client calls an operation under its name with this prefix."""
+RESOURCES: Final = (
+    *("health", "cluster", "clients", "members", "snapshots", "kv", "registry", "leases", "stores"),
+    *("partition", "agents", "hosts", "queues", "runs", "topics", "guards", "server", "group"),
+    "disk",
+)
+COMMANDS: Final = {
+    "health": ("health", ""),
+    "status": ("cluster", ""),
+    "kv": ("kv", "read, write and watch keys"),
+    "names": ("registry", ""),
+    "whereis": ("registry", ""),
+    "register": ("registry", ""),
+    "unregister": ("registry", ""),
+    "locks": ("registry", ""),
+    "elections": ("registry", ""),
+    "lease": ("leases", "grant, renew and revoke leases"),
+    "member": ("members", "add, remove, readdress and list members"),
+    "transfer": ("members", ""),
+    "upgrade": ("cluster", "finalize an upgrade that was postponed"),
+    "snapshot": ("snapshots", ""),
+    "snapshots": ("snapshots", ""),
+    "disk": ("disk", "disk space: show what uses it, return free pages, limit the history"),
+    "reachability": ("cluster", ""),
+    "statistics": ("cluster", ""),
+    "clients": ("clients", ""),
+    "store": ("stores", "list, read, write and drop stores, and show their conflicts"),
+    "agent": ("agents", "named agents: list, start, call, move, stop"),
+    "hosts": ("hosts", "manage the hosts that run agents: list, drain, labels"),
+    "queue": ("queues", "job queues: list, show, put, take, retry, cancel"),
+    "run": ("runs", "runs (durable workflows): list, watch, cancel, retry, check"),
+    "topic": ("topics", "topics: publish, watch, set retention, purge, delete"),
+    "limit": ("guards", "rate limits: list, delete"),
+    "breaker": ("guards", "circuit breakers: list, delete"),
+    "backup": ("snapshots", ""),
+    "resume": ("cluster", ""),
+    "partition": ("partition", "show network partitions and what was reconciled after them"),
+}
+"""The resource that declares each command, and the help text of a command that has verbs."""
+
+
+def module_of(resource: str) -> ModuleType:
+    return import_module(f"{__package__}.{resource}")
+
+
+@cache
+def operations_of(resource: str) -> tuple[Operation, ...]:
+    """Return the operations of one resource, in the order of their declaration."""
+    from quorate.hosts.operations.operation import Operation  # Only some commands need msgspec.
+
+    found = tuple(one for one in vars(module_of(resource)).values() if isinstance(one, Operation))
+    for one in found:
+        one.tag = one.tag or resource
+    return found
+
+
+@cache
+def operations() -> dict[str, Operation]:
+    """Return all operations by name."""
+    return {one.name: one for resource in RESOURCES for one in operations_of(resource)}
+
+
+def callable_by_name(name: str) -> Operation:
+    """Return an operation that has a transport-neutral handler. Raises `UsageError`."""
+    found = operations().get(name)
+    if found is None:
+        raise UsageError(
+            f"there is no operation {name!r:.60}: docs/reference/http-api.md lists the names"
+        )
+    if found.handler is None:
+        raise UsageError(f"{name} cannot be called by name: use {found.python or found.route}")
+    return found
+
+
+def client_calls() -> dict[str, ClientCall]:
+    """Return all positional client calls by name, each with its handler filled in."""
+    from quorate.hosts.operations.operation import ClientCall
+
+    derived: dict[str, ClientCall] = {}
+    declared: dict[str, ClientCall] = {}
+    for resource in RESOURCES:
+        module = module_of(resource)
+        home = getattr(module, "CLIENT_HANDLERS", "")  # Empty if others declare its calls.
+        own = [ClientCall(o.client, o.writes, o.role) for o in operations_of(resource) if o.client]
+        for into, calls in ((derived, own), (declared, getattr(module, "CLIENT_CALLS", ()))):
+            for call in calls if home else ():
+                handler = call.handler or f"{home}:{call.name.rpartition('.')[2]}"
+                into[call.name] = ClientCall(call.name, call.writes, call.role, handler)
+    return derived | declared

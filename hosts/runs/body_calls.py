@@ -1,0 +1,198 @@
+"""Records the calls of a body that name no `delivery`: asks, tells, puts, publishes and writes.
+
+Each has a request ID that its position determines, and is an internal step or a link. The journal
+cannot take a call that an earlier execution has passed without a record, as before an upgrade or a
+deploy, nor one beyond its limits. Such a call is sent again in each replay, like that of a retried
+step, and takes effect once under its ID.
+
+A listing is recorded like an ask without effect, because a loop over other rows would match its
+calls with the wrong records. A read of one key is recorded only before the body writes that key.
+Otherwise a replay would see that write too early, and take another path.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import starmap
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from quorate.core.errors import UsageError
+from quorate.core.group.fingerprints import first_write_wins
+from quorate.core.group.namespaces import INTERNAL_STORE, RESERVED_PREFIXES
+from quorate.core.system.tasks import shield
+from quorate.core.values import codec
+from quorate.core.values.typed.details import unmarked
+from quorate.hosts.agents.model.argument_checksum import checksum
+from quorate.hosts.agents.model.repeated_attempts import (
+    Effect,
+    IdempotentAttempt,
+    Options,
+    arguments_digest,
+    handle_of,
+    release_soon,
+    tracked,
+)
+from quorate.hosts.agents.model.write_results import pack, unpack
+from quorate.hosts.runs.call_scopes import BodyScope, StepScope, content_of, current_scope
+from quorate.hosts.runs.child_links import Link
+from quorate.hosts.runs.replay.tasks import digest
+from quorate.hosts.runs.rows import READ, WRITES_AT_ONCE, StepRow
+from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from quorate.core.group.transport import GroupTransport
+
+R = TypeVar("R")
+LISTING_BYTES_MAX: Final = 30 << 20
+READS_BYTES_MAX: Final = 8 << 20
+READ_ROW_BYTES: Final = 200
+
+
+class BodyCalls(IdempotentAttempt):
+    """One execution of a body."""
+
+    def __init__(
+        self, scope: BodyScope, group: GroupTransport | None, owner: str, retry_id: str
+    ) -> None:
+        super().__init__(owner, "")
+        self.scope, self._group, self._retry_id = scope, group, retry_id
+        self._reads: dict[tuple[str, str], dict[str, StepRow]] = defaultdict(dict)
+        """The reads that are not recorded yet, by the namespace or store and the key."""
+        self._reads_bytes = 0
+
+    def is_current(self) -> bool:
+        return current_scope() is self.scope
+
+    def leaves_to_turn(self) -> bool:
+        return False
+
+    def retry_id(self) -> str:
+        return self._retry_id
+
+    def name(self, recipient: str, content: str) -> tuple[str, Link | None]:
+        """See `CallMatcher.name`."""
+        return self.scope.matcher.name(_label(recipient), content_of(recipient, [content]))
+
+    def tell(self, recipient: str, content: str, store: Effect) -> None:
+        name, link = self.name(recipient, content)
+        children = self.scope.children
+        if children is None or children.link(name) or not self.scope.begin_send(name):
+            return
+        self._store(self.scope.request_id(name), store)
+        self.scope.link_soon(name, link, self.storing[-1])
+
+    async def once(
+        self, transport: GroupTransport, recipient: str, content: str, effect: Effect
+    ) -> Any:
+        name, link = self.name(recipient, content)
+        id_ = self.scope.request_id(name)
+        if link is None:
+            return await self._with_receipt(transport, id_, effect)
+
+        async def call(_: StepScope) -> object:
+            self.scope.link_soon(name, link)
+            return pack(await tracked(transport, id_, effect))
+
+        is_new = not self.scope.has_result(name)
+        result = await self.scope.record(name, call, is_implicit=True)
+        if is_new:
+            release_soon(transport, id_)
+        return unpack(unmarked(result))
+
+    def intercept(
+        self, call: Callable[..., Any], args: tuple[Any, ...], options: Options
+    ) -> Awaitable[Any] | None:
+        """Record a write or a publish, but not quorate's own. A lease ends with its execution."""
+        verb = call.__name__
+        handle, values = handle_of(call, args)
+        if options.get("lease") or self._group is None or not (where := _where(handle)):
+            return None
+        try:
+            content = arguments_digest(values, {}, verb)
+        except UsageError:  # a function, or the parts of a transaction
+            content = str(checksum(values))
+        key = values[0] if values and verb != "append" and type(values[0]) is str else ""
+        write = self._effect(call, args, options)
+
+        async def effect(id_: str) -> Any:
+            await self._keep_reads(where, "" if verb == "delete_prefix" else key)
+            return await write(id_)
+
+        return self.once(self._group, f"{verb} {where} {key}".rstrip(), content, effect)
+
+    async def intercept_listing(
+        self, handle: object, arguments: object, read: Callable[[], Awaitable[R]]
+    ) -> R:
+        if not self.is_current() or not (where := _where(handle)):
+            return await read()
+        query = digest(f"{type(handle).__name__} {arguments!a}")  # no other query gets its record
+        name, link = self.name(f"list {query:015x} of {where}", "")
+        if link is None:
+            return await read()
+        fresh: list[R] = []
+
+        async def call(step: StepScope) -> bytes:
+            self.scope.link_soon(name, link)
+            step.note_read()
+            fresh.append(await read())
+            with suppress(UsageError):  # what the journal cannot take must not fail the run
+                data = codec.encode_value(pack(fresh[-1]))
+                return data if len(data) <= LISTING_BYTES_MAX else b""
+            return b""
+
+        data = unmarked(await self.scope.record(name, call, is_implicit=True))
+        if fresh:
+            return fresh[-1]
+        return unpack(codec.decode_value(data)) if data else await read()
+
+    def intercept_read(
+        self, handle: object, key: str, read: Callable[[], Awaitable[Any]], missing: object
+    ) -> Awaitable[Any] | None:
+        if not self.is_current() or not (where := _where(handle)):
+            return None
+        name = READ + self.scope.matcher.position(_label(f"{where} {key}"))
+        return self._read(name, (where, key), read, missing)
+
+    async def _read(
+        self, name: str, what: tuple[str, str], read: Callable[[], Awaitable[Any]], missing: object
+    ) -> Any:
+        if (row := self.scope.rows.get(name)) is not None:
+            return unpack(codec.decode_value(row.value)) if row.value else missing
+        with first_write_wins():  # outside this attempt, the read is an ordinary one
+            result = await read()
+        if self._reads_bytes < READS_BYTES_MAX:
+            data = b"" if result is missing else codec.encode_value(pack(result))
+            if len(data) <= VALUE_BYTES_MAX:
+                self._reads[what][name] = StepRow(0, 0, 0, "", data)
+                self._reads_bytes += len(data) + READ_ROW_BYTES
+        return result
+
+    async def _keep_reads(self, where: str, key: str) -> None:
+        """Record the reads of a key that is about to be written; with "", those of any key."""
+        written = [(where, key)] if key else [what for what in self._reads if what[0] == where]
+        reads = [read for what in written for read in self._reads.pop(what, {}).items()]
+        if not reads or (children := self.scope.children) is None:
+            return
+
+        async def keep() -> bool:
+            for start in range(0, len(reads), WRITES_AT_ONCE):
+                page = reads[start : start + WRITES_AT_ONCE]
+                await asyncio.gather(*starmap(children.journal.keep_step, page))
+            return True
+
+        await shield(children.enqueue(READ, keep))
+
+
+def _label(recipient: str) -> str:
+    return ascii(recipient)[1:-1][:200]
+
+
+def _where(handle: Any) -> str:
+    """Return the name of a namespace, store, log or topic, or "" if it is quorate's own."""
+    where = getattr(handle, "_ns", None) or getattr(handle, "name", "kv")
+    is_kv = hasattr(handle, "_ns")
+    is_own = where.startswith(RESERVED_PREFIXES) if is_kv else INTERNAL_STORE.fullmatch(where)
+    return "" if is_own else where

@@ -1,0 +1,130 @@
+"""Describes a run, including its position: its current step, and the lines at which its body waits.
+
+A step leaves no row when it starts, so the host that has a run in memory is asked:
+
+    runs.positions [run IDs] -> {run ID: the fields of `Position`}
+
+The transaction that unloads a run stores its position.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from quorate.core.errors import QuorateError
+from quorate.core.machine import commands
+from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.values import codec
+from quorate.hosts.runs import rows
+from quorate.hosts.runs.child_links import described_children
+from quorate.hosts.runs.concurrency_keys import place_of
+from quorate.hosts.runs.counters import count_steps
+from quorate.hosts.runs.index import SLICE_RUNS
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.core.machine.machine import Machine
+
+POSITIONS: Final = "runs.positions"
+WARNINGS_MAX: Final = 100
+ASK_MAX_S: Final = 1.0
+REPORT_VALID_S: Final = 5.0
+"""How long a handle shows the position that a host has reported."""
+
+
+class Position(NamedTuple):
+    """Where a run stands. `Run.describe` and `Run.timeline` explain the fields."""
+
+    step: str | None = None
+    attempts: int | None = None
+    last_error: str | None = None
+    waits_at: Sequence[str] = ()
+
+    def put(self, id_: str) -> commands.Command:
+        """Return the write that stores it for a run that is being unloaded."""
+        row = rows.StepRow(0, 0, 0, "", codec.encode_value(list(self))).encode()
+        return commands.put(rows.step_key(id_, rows.POSITION), rows.stamped(row), ns=rows.STEPS)
+
+
+def stored_position(machine: Machine, id_: str, agent: str) -> Position:
+    """Return the position of an unloaded run, or else that of a step with failed attempts."""
+    listed = machine.kv_get(rows.open_key(agent, id_), OPEN_RUNS)
+    record = machine.kv_get(rows.step_key(id_, rows.POSITION), rows.STEPS)
+    is_current = listed and record and listed.mod_revision == record.mod_revision  # not woken since
+    if record and is_current and (row := rows.read_step(record.value)):
+        return Position(*codec.decode_value(row.value)[: len(Position._fields)])
+    prefix = rows.step_key(id_, rows.FAILED)
+    for record in machine.kv_rows(prefix, rows.STEPS):
+        if (row := rows.read_step(record.value)) and row.failed:
+            attempts, _, _, error, *_ = row.failed[-1]
+            return Position(record.key[len(prefix) :].removeprefix(rows.OWN), attempts, error)
+    return Position()
+
+
+async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Position]:
+    """Return the positions of those runs that a reachable host has in memory."""
+    ids_by_host, reported = dict[str, list[str]](), dict[str, list[Any]]()
+    for number, id_ in enumerate(run_ids, 1):
+        record = group.machine.kv_get(id_, rows.RUNS)
+        run = record and rows.read_run(record.value)
+        if run and run.status not in rows.OVER and (agent := group.machine.agent(run.agent)):
+            ids_by_host.setdefault(agent.host, []).append(id_)
+        if number % SLICE_RUNS == 0:
+            await asyncio.sleep(0)
+
+    async def ask(host: str, ids: list[str]) -> None:
+        with suppress(QuorateError):  # it is unreachable
+            for at in range(0, len(ids), SLICE_RUNS):
+                batch = ids[at : at + SLICE_RUNS]
+                reported.update(await group.requests.ask(host, POSITIONS, batch, ASK_MAX_S))
+
+    await asyncio.gather(*(ask(host, ids) for host, ids in ids_by_host.items() if host))
+    return {id_: Position(*fields[: len(Position._fields)]) for id_, fields in reported.items()}
+
+
+def describe(
+    group: Group, id_: str, run: rows.RunRow, status: str, position: Position
+) -> dict[str, Any]:
+    """Return the fields of `Run.describe`, except for `not_undone`."""
+    is_open = run.key and run.status not in rows.OVER
+    place = place_of(group.machine, id_) if is_open else None
+    return {
+        "id": id_,
+        "agent": run.agent,
+        "method": run.method,
+        "status": status,
+        "started": group.time.to_wall_ms(run.at_ms) / 1000,
+        "changed": group.time.to_wall_ms(run.changed_ms) / 1000,
+        "error": None if run.error is None else run.error[1],
+        "suspended": run.suspended or None,
+        "steps": count_steps(group, id_),
+        "key": run.key or None,
+        "queued": place is not None and bool(place.position),
+        "error_type": None if run.error is None else rows.type_of(run.error),
+        "parent": run.parent[0] if run.parent else None,
+        "children": described_children(group.machine, id_),
+        "warning": _warning(group, id_, run),
+        "age": None if run.status in rows.OVER else max(0, group.time.now_ms() - run.at_ms) // 1000,
+        "step": position.step,
+        "attempts": position.attempts,
+        "last_error": position.last_error,
+    } | ({"answer_note": run.note} if run.note else {})
+
+
+def _warning(group: Group, id_: str, run: rows.RunRow) -> str | None:
+    if run.status not in rows.OVER and group.machine.agent(run.agent) is None:
+        return f"agent {run.agent!r} does not exist"
+    records = group.machine.kv_rows(rows.step_key(id_, rows.WARNING), rows.STEPS)
+    steps = filter(None, (rows.read_step(record.value) for record in records))
+    texts = [codec.decode_value(step.value) for step in islice(steps, WARNINGS_MAX)]
+    if run.may_be_orphaned:  # no agent was left to report its attempts: see `doubtful_steps.py`
+        prefix = rows.step_key(id_, rows.ATTEMPT)
+        for record in islice(group.machine.kv_rows(prefix, rows.STEPS), WARNINGS_MAX):
+            text = f"step {record.key.removeprefix(prefix)!r} "
+            if rows.read_step(record.value) and not any(one.startswith(text) for one in texts):
+                texts.append(f"{text}was interrupted, so it is not undone: check for its effect")
+    return "; ".join(texts) or None

@@ -1,0 +1,284 @@
+"""Iterators that follow a run from any host: its finished steps, and the items that it emits.
+
+They read this host's copy of the Raft group, so a reader puts no load on the run's host, and a slow
+reader needs no buffer. An iteration ends when the run ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
+
+from quorate.core.errors import (
+    NotFound,
+    QuorateError,
+    StaleReplica,
+    StepsChanged,
+    Unavailable,
+    UsageError,
+)
+from quorate.core.machine import commands
+from quorate.core.values import codec
+from quorate.hosts.agents.model.durable import TakenBack
+from quorate.hosts.agents.model.envelope import error_of
+from quorate.hosts.runs.counters import events_since
+from quorate.hosts.runs.result_metadata import with_note
+from quorate.hosts.runs.rows import (
+    OVER,
+    OWN,
+    PIECES,
+    RUNS,
+    STEPS,
+    Piece,
+    RunRow,
+    check_channel,
+    events_key,
+    pieces_key,
+    read_events,
+    read_pieces,
+    read_run,
+    read_step,
+    waking,
+)
+from quorate.hosts.runs.step_gate import waiting_for
+from quorate.hosts.runs.steps import is_in_run
+from quorate.hosts.user_code.value_validation import loaded
+
+if TYPE_CHECKING:
+    from quorate.core.group.group import Group
+    from quorate.core.group.subscriptions import Subscription
+    from quorate.core.machine.records import KvRecord
+
+AGAIN_S = 0.1
+
+
+class Progress(NamedTuple):
+    """A finished step of a run."""
+
+    step: str
+    at: float
+    """When the step finished, as a Unix timestamp."""
+    value: Any
+    """Its result; None if it failed."""
+    error: QuorateError | None
+    cursor: int
+    """Pass it to `watch(after=)` to resume after this step."""
+
+    @property
+    def status(self) -> str:
+        """`"done"` or `"failed"`."""
+        return "done" if self.error is None else "failed"
+
+    @property
+    def result(self) -> Any:
+        """A synonym of `value`, which is the primary name."""
+        return self.value
+
+
+def find_run(group: Group, id_: str) -> tuple[KvRecord, RunRow]:
+    """Look up a run in this host's local copy. Raises `NotFound`."""
+    record = group.machine.kv_get(id_, RUNS)
+    if record is None and group.lacks_state:
+        raise StaleReplica(f"run {id_!r}: this host has not caught up yet; await host.ready()")
+    if record is None:
+        raise NotFound(f"there is no run {id_!r}: it was never started, has expired or was deleted")
+    return record, read_run(record.value)
+
+
+def answer_of(group: Group, run: RunRow) -> Any:
+    """Return the result of an ended run as `read_result` takes it, or raise its error."""
+    if run.error is not None:
+        raise error_of(run.error)
+    return with_note(codec.decode_marked(loaded(group.machine, run.answer)), run.note)
+
+
+async def catch_up(group: Group, id_: str, timeout: float | None = None) -> None:
+    """Catch up with the Raft group if the run may just have been started or retried elsewhere."""
+    group.own_loop.check()
+    record = group.machine.kv_get(id_, RUNS)
+    if record is None or read_run(record.value).status in ("failed", "cancelled"):
+        await group.read_point("linearizable", timeout)
+
+
+async def wait_caught_up(group: Group, id_: str) -> None:
+    """Like `catch_up`, but without a deadline, so that an election does not cause an error."""
+    while True:
+        try:
+            return await catch_up(group, id_)
+        except Unavailable:
+            group.check_running()
+            if group.machine.kv_get(id_, RUNS) is not None:
+                return None
+        await asyncio.sleep(AGAIN_S)
+
+
+def is_reported(run: RunRow) -> bool:
+    """Return whether to report a suspension to the caller. A caller inside a run waits instead."""
+    return bool(run.suspended) and not (run.cancelled or run.awaits_move or is_in_run())
+
+
+async def check_suspension(group: Group, id_: str) -> None:
+    """Make the run's host retry it with the current code, and wait until the run's row changes.
+
+    The suspension may predate a deployment that restored compatible code.
+
+    Raises:
+        StepsChanged: The run stays suspended.
+    """
+    record, run = find_run(group, id_)
+    same = commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)
+    with suppress(Unavailable):
+        await group.propose(commands.txn([same], [waking(id_, run)]), 1000, None)
+        while True:
+            with group.subscriptions.under("kv", id_, RUNS) as changes:
+                if find_run(group, id_)[0].version != record.version:
+                    break
+                group.check_running()
+                await changes.wait()
+    run = find_run(group, id_)[1]
+    if is_reported(run):
+        raise StepsChanged(suspension_text(id_, run))
+
+
+def suspension_text(id_: str, run: RunRow) -> str:
+    """Return a message that explains why a run is suspended, and what to do."""
+    return (
+        f"run {id_!r} is suspended: {run.suspended}. It resumes when suitable code is deployed. If "
+        "its steps are meant to change, raise the `version` of the class; "
+        "cancel() ends and undoes it"
+    )
+
+
+class _Follower:
+    def __init__(self, group: Group, id_: str, after: int) -> None:
+        if type(after) is not int or after < 0:
+            raise UsageError(
+                "after= must be a cursor from an earlier read (a non-negative integer), not "
+                f"{after!r:.60}"
+            )
+        self._group = group
+        self._id = id_
+        self._began = False
+        self.cursor: int = after
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def _run(self) -> RunRow:
+        if not self._began:
+            await wait_caught_up(self._group, self._id)
+            self._began = True
+        return find_run(self._group, self._id)[1]
+
+    async def _wait(self, namespace: str) -> Subscription:
+        """Wait for the run's next row in this namespace, or for a change of the run itself."""
+        group = self._group
+        group.check_running()
+        with (
+            group.subscriptions.under("kv", f"{self._id}*", namespace) as rows,
+            group.subscriptions.under("kv", self._id, RUNS) as ends,
+            waiting_for(self._id),
+        ):
+            ended = asyncio.ensure_future(ends.wait())
+            ended.add_done_callback(lambda _: rows.wake())
+            try:
+                await rows.wait()
+            finally:
+                ended.cancel()
+        return rows
+
+
+class RunWatch(_Follower):
+    """The async iterator of `run.watch()`. `cursor` identifies the last step that was read."""
+
+    def __init__(self, group: Group, id_: str, after: int) -> None:
+        super().__init__(group, id_, after)
+        self._keys: deque[tuple[int, str]] = deque()
+        """(revision, key) of steps that are still to be read."""
+        self._seen = -1
+        """The revision up to which steps have been queued, so that each row is read only once."""
+        self._rows = 0
+        """About how many rows the journal has."""
+
+    async def __anext__(self) -> Progress:
+        while True:
+            while self._keys:
+                found = self._read(*self._keys.popleft())
+                if found is not None:
+                    self.cursor = found.cursor
+                    return found
+            run, machine = await self._run(), self._group.machine
+            if self._seen != machine.revision:
+                self._keys, self._seen = deque(self._new_steps()), machine.revision
+                self._rows += len(self._keys)
+            elif run.status in OVER:
+                raise StopAsyncIteration
+            elif is_reported(run):
+                try:
+                    await check_suspension(self._group, self._id)
+                except StepsChanged:
+                    raise StopAsyncIteration from None
+            else:
+                notification = await self._wait(STEPS)
+                self._keys.extend((event.revision, event.key) for event in notification.events)
+                self._seen = notification.following - 1
+                self._rows += len(notification.events)
+
+    def _new_steps(self) -> list[tuple[int, str]]:
+        """Find the steps since `_seen` in the history, or in the journal if that is shorter."""
+        machine = self._group.machine
+        events = events_since(machine, self._seen, self._id, self._rows) if self._rows else None
+        if events is not None:
+            return [(event.revision, event.key) for event in events]
+        rows = [(row.mod_revision, row.key) for row in machine.kv_rows(f"{self._id}*", STEPS)]
+        since = max(self.cursor, self._seen)
+        new = sorted(row for row in rows if row[0] > since)
+        self._rows = len(rows) - len(new)
+        return new
+
+    def _read(self, revision: int, key: str) -> Progress | None:
+        record, name = self._group.machine.kv_get(key, STEPS), key[len(self._id) + 1 :]
+        if record is None or record.mod_revision != revision or revision <= self.cursor:
+            return None
+        step = read_step(record.value)
+        if step is None or not step.ended or name[0] == OWN:
+            return None
+        error = None if step.error is None else error_of(step.error)
+        data = loaded(self._group.machine, step.value)
+        value = codec.decode_value(data) if data else None
+        at_s = self._group.time.to_wall_ms(step.at_ms) / 1000
+        return Progress(name, at_s, value, error, revision)
+
+
+class RunPieces(_Follower):
+    """The async iterator of `run.pieces()`. `cursor` is the number of items read.
+
+    If the run failed, the iterator raises its error after the last item.
+    """
+
+    def __init__(self, group: Group, id_: str, after: int, channel: str = "") -> None:
+        super().__init__(group, id_, after)
+        check_channel(channel)
+        self._row: deque[Piece] = deque()
+        self._prefix = f"{id_}*!" if channel else f"{id_}*"
+        self._key, self._read = (events_key, read_events) if channel else (pieces_key, read_pieces)
+
+    async def __anext__(self) -> Any:
+        while not self._row:
+            run, start = await self._run(), self._key(self._id, self.cursor + 1)
+            machine = self._group.machine
+            if found := machine.kv_range(prefix=self._prefix, start=start, ns=PIECES, limit=1):
+                last, _, pieces = self._read(found[0])
+                self.cursor = max(self.cursor, last - len(pieces))  # earlier ones were deleted
+                self._row.extend(pieces[self.cursor - last :])
+            elif run.status in OVER:
+                raise StopAsyncIteration if run.error is None else error_of(run.error)
+            elif is_reported(run):
+                await check_suspension(self._group, self._id)
+            else:
+                await self._wait(PIECES)
+        piece = self._row.popleft()
+        self.cursor += 1
+        return TakenBack(piece) if isinstance(piece, int) else codec.decode_value(piece)

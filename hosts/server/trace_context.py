@@ -1,0 +1,42 @@
+"""Propagates the trace context and correlation ID of a request.
+
+Each request uses only its own headers, regardless of earlier requests on the connection, and the
+response reports the IDs. A malformed header is ignored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from aiohttp import web
+
+from quorate.core.telemetry import tracing
+
+NAMED: web.RequestKey[dict[str, str]] = web.RequestKey("trace_headers")
+WITHOUT_SPAN: Final = ("", "/livez", "/readyz", "/metrics", "/v1/client")
+
+
+async def traced(
+    request: web.Request, handle: Callable[[], Awaitable[web.StreamResponse]]
+) -> web.StreamResponse:
+    """Handle an admitted request within its trace context."""
+    carried = tracing.from_headers(request.headers)
+    if carried is None and not tracing.in_use():
+        return await handle()
+    resource = request.match_info.route.resource
+    route = "" if resource is None else resource.canonical
+    name = "" if route in WITHOUT_SPAN else f"{request.method} {route}"
+    about = {"http.request.method": request.method, "http.route": route}
+    with tracing.handling(carried, name, "server", about.copy) as span:
+        request[NAMED] = tracing.trace_headers()
+        response = await handle()
+        if span is not None:
+            span.answered(response.status)
+        return response
+
+
+async def name_trace(request: web.Request, response: web.StreamResponse) -> None:
+    """Add the trace headers to a response before it is sent."""
+    if NAMED in request:
+        response.headers.update(request[NAMED])

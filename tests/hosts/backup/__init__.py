@@ -1,5 +1,0 @@
-"""Tests of disaster recovery: the backup file, restoring it, and recovering from one survivor."""
-
-import pytest
-
-pytest.register_assert_rewrite("tests.hosts.backup.features")

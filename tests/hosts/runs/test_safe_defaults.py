@@ -1,0 +1,178 @@
+"""With no option, a mistake suspends a run, a cancel undoes, and a stale write is refused."""
+
+import asyncio
+
+import pytest
+
+import quorate
+from quorate.hosts.runs import executor, seen_values
+from quorate.hosts.runs.replay import body as replay_body
+from quorate.hosts.runs.steps import StepCall
+from tests.async_tests import run_test
+from tests.hosts.runs.hosts import one_on_b, pause
+
+EVENTS = []
+HERE = {}
+
+
+class NoSuchItem(KeyError):
+    pass
+
+
+async def charge(seconds=0):
+    await pause(seconds)
+    EVENTS.append("charged")
+
+
+async def refund(_):
+    EVENTS.append("refunded")
+
+
+async def fail(error):
+    await pause(1)
+    raise error
+
+
+class Account(quorate.Agent):
+    async def balance(self):
+        return await self.state.get("balance", default=100)
+
+    async def store(self, balance):
+        await self.state.put("balance", balance)
+
+    async def store_and_read(self, balance):
+        await self.store(balance)
+        return await self.balance()
+
+    async def get(self, key):
+        return await self.state.get(key)
+
+    async def put(self, key, value):
+        await self.state.put(key, value)
+
+    async def add(self, amount):
+        await self.state.update("balance", lambda balance: balance + amount, default=100)
+
+    @quorate.durable
+    async def go(self):
+        return await HERE["body"](self)
+
+    @quorate.durable(fails_on=LookupError)
+    async def look_up(self):
+        return await HERE["body"](self)
+
+    @quorate.durable
+    async def pack(self):
+        await quorate.step("pack", charge, 30)
+
+
+@pytest.fixture(autouse=True)
+def clean(monkeypatch):
+    monkeypatch.setattr(executor, "STOP_WITHIN_S", 4.5)
+    EVENTS.clear()
+
+
+async def start(cluster, call, body):
+    HERE["body"] = body
+    run = await cluster.hosts["a"].runs.start(call)
+    await pause(2)
+    return run
+
+
+@pytest.mark.parametrize(
+    ("ending", "method", "status"),
+    [
+        (lambda: fail(KeyError()), "go", "suspended"),
+        (lambda: fail(ModuleNotFoundError()), "go", "suspended"),
+        (lambda: quorate.step("ship", charge, 1, "too many"), "go", "suspended"),
+        (lambda: fail(NoSuchItem()), "go", "failed"),
+        (lambda: fail(ValueError()), "go", "failed"),
+        (lambda: quorate.step("ship", fail, KeyError()), "go", "failed"),
+        (lambda: fail(KeyError()), "look_up", "failed"),
+    ],
+)
+async def test_only_a_mistake_of_the_body_suspends_its_run(ending, method, status):
+    async def body(_):
+        await quorate.step("charge", charge, undo=refund)
+        await ending()
+
+    async with one_on_b(Account) as (cluster, account):
+        run = await start(cluster, getattr(account, method)(), body)
+        assert (run.status, "refunded" in EVENTS) == (status, status == "failed")
+
+
+@pytest.mark.parametrize("case", ["cancel", "sibling", "stop", "child", "too long"])
+async def test_a_step_with_an_undo_finishes_and_is_undone(case):
+    async def body(agent):
+        call = (agent.me.pack,) if case == "child" else (charge, 99 if case == "too long" else 5)
+        on_cancel = "stop" if case == "stop" else None
+        step = quorate.step("charge", *call, undo=refund, on_cancel=on_cancel, timeout=999)
+        siblings = [quorate.step("ship", fail, OSError())] if case == "sibling" else []
+        await asyncio.gather(step, *siblings)
+
+    async with one_on_b(Account) as (cluster, account):
+        run = await start(cluster, account.go(), body)
+        if case != "sibling":
+            await run.cancel()
+        await pause(3 if case == "child" else 6)
+        assert run.status == ("failed" if case == "sibling" else "cancelled")
+        assert ["charged", "refunded"] * (case in ("cancel", "sibling")) == EVENTS
+
+
+@pytest.mark.parametrize(
+    ("other", "write", "balance"),
+    [(5, "store", None), (0, "store", 20), (5, "add", 25), (5, "blind", 20), (5, "read", None)],
+)
+async def test_a_step_does_not_overwrite_what_its_run_has_not_seen(other, write, balance):
+    async def body(agent):
+        if write != "blind":
+            await quorate.step("read", agent.balance)
+            await quorate.step("own write", agent.store, 100.0)
+        await quorate.receive("go on")
+        store = agent.store_and_read if write == "read" else agent.store
+        await quorate.step("write", *((agent.add, -80) if write == "add" else (store, 20)))
+
+    async with one_on_b(Account) as (cluster, account):
+        run = await start(cluster, account.go(), body)
+        await account.add(other)
+        await cluster.hosts["a"].agents.move("one", "c")
+        await run.send("go on")
+        [outcome] = await asyncio.gather(run, return_exceptions=True)
+        assert await account.balance() == (balance or 105)
+        assert ("exclusive=True" in str(outcome)) == (balance is None)
+
+
+@pytest.mark.parametrize(
+    ("bug", "test", "arguments"),
+    [
+        (
+            (replay_body, "MISTAKES", ()),
+            test_only_a_mistake_of_the_body_suspends_its_run,
+            {"ending": lambda: fail(KeyError()), "method": "go", "status": "suspended"},
+        ),
+        (
+            (StepCall, "finishes_for_undo", False),
+            test_a_step_with_an_undo_finishes_and_is_undone,
+            {"case": "sibling"},
+        ),
+        (
+            (seen_values, "SEEN_KEYS_MAX", 0),
+            test_a_step_does_not_overwrite_what_its_run_has_not_seen,
+            {"other": 5, "write": "store", "balance": None},
+        ),
+    ],
+)
+def test_an_injected_bug_is_found(monkeypatch, bug, test, arguments):
+    monkeypatch.setattr(*bug)
+    with pytest.raises(AssertionError):
+        run_test(test, **arguments)
+
+
+async def test_keys_with_equal_checksums_do_not_conflict():
+    async def body(agent):
+        await quorate.step("write", agent.put, "buckeroo", 1)
+        await quorate.step("read", agent.get, "buckeroo")
+        await quorate.step("write another", agent.put, "plumless", 2)  # it has the same CRC-32
+
+    async with one_on_b(Account) as (cluster, account):
+        await (await start(cluster, account.go(), body))
