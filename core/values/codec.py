@@ -178,7 +178,7 @@ def encode_value(
     The supported types are None, bool, int (up to 4096 bits), float, str, bytes, bytearray (decoded
     as bytes), list, tuple (decoded as a list), dict, datetime (naive, or with its zone),
     date, Decimal and UUID. An instance of a subclass is decoded as the base type. Dataclasses, enum
-    members, sets and models are decoded as plain values (see `core/values/typed`). `keeps_unset` also
+    members, sets and models are decoded as plain values (see `typed/`). `keeps_unset` also
     records which fields of a model were not set.
 
     Compare two results only after `without_details`.

@@ -306,8 +306,8 @@ def is_plain(value: object) -> bool:
 def check_value(value: object, depth_max: int = VALUE_DEPTH_MAX) -> bool:
     """Validate the value, and return whether it is plain.
 
-    `core/values/typed` must convert a value that is not plain. Raises `UsageError` with the path of the
-    first invalid part.
+    `core/values/typed` must convert a value that is not plain. Raises `UsageError` with the path of
+    the first invalid part.
     """
     plain = True
     level: list[tuple[object, str]] = [(value, "value")]

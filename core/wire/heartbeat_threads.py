@@ -1,9 +1,9 @@
 """Distinguishes a heartbeat thread's connection from its host's.
 
 A heartbeat thread reports that a host with a stalled event loop is alive
-(`hosts/node/stalls/heartbeat_thread.py`). It authenticates with the host's ID on its own connections,
-which replace no others. The handshake's `about[KEY]` says which of the two is connecting. The first
-release would mistake the thread for its host, so it gets no such connections.
+(`hosts/node/stalls/heartbeat_thread.py`). It authenticates with the host's ID on its own
+connections, which replace no others. The handshake's `about[KEY]` says which of the two is
+connecting. The first release would mistake the thread for its host, so it gets no such connections.
 """
 
 from __future__ import annotations

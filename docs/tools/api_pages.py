@@ -19,23 +19,30 @@ ESSENTIALS = {
 }
 """The names that most programs need, with which the reference begins."""
 LOCK_MODULES = ("locks", "holders", "elections", "barriers", "id_sequences")
+AGENT_MODULES = ("agent", "listing", "supervisor")
+NODE_MODULES = ("membership", "health", "partition", "backup")
 REFERENCE = {
     "errors": ("Errors", ()),
     "sync": ("quorate.sync", ("hosts.sync",)),
     "ai": ("quorate.ai", ("hosts.ai",)),
-    "runs": ("Runs", ("hosts.agents.runs", "hosts.model.durable")),
-    "queues": ("Queues", ("hosts.queues", "hosts.agents.api.pool")),
+    "runs": ("Runs", ("hosts.runs", "hosts.agents.model.durable")),
+    "queues": ("Queues", ("hosts.queues", "hosts.api.pool")),
     "topics": ("Topics", ("hosts.topics",)),
-    "agents": ("Agents", ("hosts.agents", "hosts.model")),
+    "agents": ("Agents", ("hosts.agents", *(f"hosts.api.{name}" for name in AGENT_MODULES))),
     "crdts": ("CRDTs", ("consistency.store.crdt",)),
     "stores": ("Stores, caches and event logs", ("consistency",)),
-    "locks": ("Locks and elections", tuple(f"core.group.{name}" for name in LOCK_MODULES)),
-    "rate-limits": ("Rate limits and circuit breakers", ("core.group.guards",)),
-    "kv": ("Key-value store", ("core.group", "core.pagination")),
-    "tracing": ("Tracing", ("core.tracing",)),
+    "locks": ("Locks and elections", tuple(f"core.coordination.{name}" for name in LOCK_MODULES)),
+    "rate-limits": ("Rate limits and circuit breakers", ("core.coordination.guards",)),
+    "kv": ("Key-value store", ("core.coordination", "core.group", "core.calls.pagination")),
+    "tracing": ("Tracing", ("core.telemetry.tracing",)),
     "operations": (
         "Members, health and backups",
-        ("core.raft", "hosts.membership", "hosts.health", "hosts.partition", "hosts.backup"),
+        (
+            "core.raft",
+            "hosts.api.health",
+            "hosts.api.partition_view",
+            *(f"hosts.node.{name}" for name in NODE_MODULES),
+        ),
     ),
     "hosts": ("Hosts and clients", ("",)),
 }

@@ -195,7 +195,7 @@ class Health(NamedTuple):
 
 
 def health_of(verdict: Mapping[str, Any]) -> Health:
-    """Convert the result of `diagnosis.evaluate`."""
+    """Convert the result of `evaluate`."""
     problems: list[Problem] = []
     for row in verdict["problems"]:
         problem = Problem(row["text"], row["remedy"])

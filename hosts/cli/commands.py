@@ -1,4 +1,4 @@
-"""Builds the commands that `hosts/operations` declares, and turns their arguments into HTTP requests."""
+"""Builds the commands of `hosts/operations`, and turns their arguments into HTTP requests."""
 
 from __future__ import annotations
 

@@ -67,10 +67,10 @@ class Request(NamedTuple):
     name: str = ""
     body: bytes = b""
     carried: bytes = b""
-    """For CALL, the trace context (see `core/telemetry/tracing.py`). It is omitted if it is empty."""
+    """For CALL, the trace context (see `core/telemetry/tracing.py`). Omitted if it is empty."""
     fence: bytes = b""
-    """For CALL, the claims on which its writes depend (see `core/system/fence.py`). It is omitted if it is
-    empty, and for a host of 0.4.0."""
+    """For CALL, the claims on which its writes depend (see `core/system/fence.py`). Omitted if it
+    is empty, and for a host of 0.4.0."""
 
 
 class Reply(NamedTuple):

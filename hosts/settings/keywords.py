@@ -1,7 +1,7 @@
 """Keyword types for editors and type checkers, which cannot derive them from a dataclass.
 
-The dataclasses have the meanings and defaults. `tests/hosts/node/host/test_coexistence.py` checks that
-both agree.
+The dataclasses have the meanings and defaults. `tests/hosts/node/host/test_coexistence.py` checks
+that both agree.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The source files that the architecture page lists exist."""
+"""The source files and packages that the manual names exist."""
 
 import re
-from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from tests.tidy.rules import FLOORS
+from tests.tidy.source import ROOT, text_sources
 
 
 def test_the_files_on_the_paths_of_operations_exist():
@@ -12,3 +12,24 @@ def test_the_files_on_the_paths_of_operations_exist():
     paths = [folder + name for folder, names in rows for name in re.findall("`(.+?)`", names)]
     assert len(paths) > 50
     assert [path for path in paths if not (ROOT / path).is_file()] == []
+
+
+def test_every_path_that_a_page_or_a_comment_names_exists():
+    texts = {source.path: source.text for source in text_sources()}
+    texts |= {str(page): page.read_text("utf-8") for page in ROOT.glob("docs/**/*.md")}
+    named = {
+        (path, name)
+        for path, text in texts.items()
+        for name in re.findall(r"`((?:core|consistency|hosts|chaos|bench|tests)/[\w/.]+)`", text)
+        if not name.endswith(".log")  # in the folder of an experiment
+    }
+    assert len(named) > 100
+    assert sorted(pair for pair in named if not (ROOT / pair[1]).exists()) == []
+
+
+def test_the_architecture_page_has_the_floors_that_are_checked():
+    page = (ROOT / "docs/internals/architecture.md").read_text()
+    for layer in ("hosts", "core"):
+        rows = page.partition(f"| Packages of `{layer}/`")[2].partition("\n\n")[0].splitlines()[2:]
+        floors = [" ".join(re.findall("`(.+?)`", row.split("|")[1])) for row in reversed(rows)]
+        assert tuple(floors) == FLOORS[layer]

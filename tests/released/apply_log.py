@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 from zlib import crc32
 
-from quorate.core.machine.machine import Machine
-from quorate.core.values import codec
+# The releases have the codec in different packages.
+from quorate.core.machine.machine import Machine, codec
 
 # The first releases have no such store, and `tests` names their own package.
 DictStore = runpy.run_path(Path(__file__).parents[1] / "core/machine/dict_store.py")["DictStore"]

@@ -9,100 +9,67 @@ from __future__ import annotations
 
 import ast
 import re
+from collections.abc import Iterator
 
 import quorate
 from tests.tidy.bans import absolute_imports, bans, no_matching_of_error_text
 from tests.tidy.limits import limits_name_their_unit
-from tests.tidy.source import LAYERS, Finding, Import, Source
+from tests.tidy.source import LAYERS, Finding, Source
 
 # --- layers: imports only go down -----------------------------------------------------------------
 
-AGENT_FOLDERS = (
-    *("directory", "state", "activation", "messaging", "reminders", "runs", "ownership"),
-    *("health", "placement", "migration", "partition", "api"),
-)
-"""From the lowest to the highest."""
-
-ADAPTERS = "hosts/adapters"
-
-RANKS = {
-    **dict.fromkeys(("core/errors", "core/system/forks", "core/version"), 0),
-    "hosts/user_code": 4.2,
-    "hosts/agents/model": 4.5,
-    "hosts/topics": 14.7,  # its consumer groups stop as the workers of queues do
-    "hosts/queues": 14.5,  # it uses runs, and the API of agents hands it out
-    "core/system/platform": -1,
-    "core/system/fence": 0.1,
-    "core/system/tasks": 0.2,
-    "core/calls/context_manager_errors": 0,
-    "core/calls/public_api": 0,
-    "core/system/clock": 0,
-    "core/values/codec": 0,
-    "core/values/value_checks": 0,
-    "core/system/timeouts": -1,
-    "core/structures/tuples": 0,
-    "core/structures/histogram": 0,
-    "core/overload_errors": 0.25,
-    "core/calls/admission": 0.5,
-    "core/calls/link_admission": 0.6,
-    "core/telemetry/usage_warnings": 0.1,
-    "core/calls/pagination": 0.5,
-    "core/structures/prefix_index": 0,
-    "core/telemetry/error_logging": 0.5,
-    "core/calls/retry": 0.5,  # the links use its backoff
-    "core/calls/retry_policy": 1,
-    "core/calls/background_calls": 1,
-    "core/calls/acting_instance": 1,
-    "core/structures/sorted_names": 0,
-    "core/values/typed": 0,
-    "core/machine": 1,
-    "core/storage": 1,
-    "core/wire": 1,
-    "core/raft": 2,
-    "core/group": 3,
-    "core": 3,
-    "consistency": 4,
-    **{f"hosts/agents/{name}": height for height, name in enumerate(AGENT_FOLDERS, 5)},
-    "hosts/agents": 38,  # builds all of these
-    **dict.fromkeys(
-        ("hosts/server/json_values", "hosts/server/problems"), 38.5
-    ),  # the command uses them
-    "hosts": 39,
-    "hosts/server": 39.5,  # serves the table in hosts/operations, which must not depend on a transport
-    "hosts/adapters": 39.8,  # see `adapters_use_the_public_api`
-    "quorate": 40,
-    "chaos": 43,
-    "bench": 44,  # it uses the harness and the simulator of chaos
-    "quorate/__main__": 45,  # the command, which hands over to all of them
+FLOORS = {
+    "": ("core", "consistency", "hosts", "quorate", "chaos", "bench", "__main__"),
+    "core": (
+        *("structures errors version", "system overload_errors", "values", "calls telemetry"),
+        *("machine storage wire", "group raft", "coordination"),
+    ),
+    "hosts": (
+        *("settings user_code", "agents", "runs", "queues topics", "api", "node"),
+        *("operations testing", "client cli", "server sync", "adapters", "ai"),
+    ),
+    "hosts/agents": (
+        *("model", "directory state", "activation", "messaging placement"),
+        *("migration partition reminders", "health ownership"),
+    ),
+    "hosts/node": (
+        *("datadir engine", "stores", "partition", "logs", "bootstrap disk_space stalls"),
+        *("runtime", "backup membership", "health shutdown", "host", "run_main"),
+    ),
 }
-"""The height of each part. A part imports itself and what is strictly lower: no siblings."""
+"""The packages and modules in each folder, from the lowest floor to the highest."""
+
+ADAPTERS = "hosts/adapters/"
 
 
-def part_of(path: str) -> str | None:
-    """The part a path or dotted module (slashes for dots) belongs to: the longest known prefix."""
-    for part in sorted(RANKS, key=len, reverse=True):
-        if path == part or path.startswith((part + "/", part + ".")):
-            return part
-    return None
+def floor_of(folder: str, name: str) -> int | None:
+    floors = enumerate(FLOORS[folder])
+    return next((number for number, names in floors if name in names.split()), None)
 
 
 def layers(source: Source) -> list[Finding]:
-    """A module imports only its own part and lower ones."""
-    own = part_of(source.path)
+    """A module imports only from its own package and from lower floors."""
+    path = source.path.removesuffix(".py").replace("quorate/__main__", "__main__")
+    own = path.split("/")
+    if floor_of("", own[0]) is None or path.startswith(ADAPTERS):
+        return []
     findings: list[Finding] = []
-    for wanted in _our_modules(source) if own not in (None, ADAPTERS) else []:
-        other = part_of(wanted.module.removeprefix("quorate.").replace(".", "/"))
-        if other in (None, own) or own is None or other is None or RANKS[other] < RANKS[own]:
-            continue
-        findings += source.find(
-            wanted.line, f"{own} must not import {other}: imports only go down. Hand the value in."
-        )
+    for line, other in _our_imports(source):
+        for depth, (mine, theirs) in enumerate(zip(own, other, strict=False)):
+            folder = "/".join(own[:depth])
+            if mine == theirs or folder not in FLOORS:
+                continue
+            high, low = floor_of(folder, mine), floor_of(folder, theirs)
+            if high is None or low is None or low >= high:
+                text = f"{mine} must not import {theirs}: imports go down the floors of {folder}/"
+                findings += source.find(line, text)
+            break
     return findings
 
 
 def adapters_use_the_public_api(source: Source) -> list[Finding]:
     """An adapter imports only what `quorate` and `quorate.sync` export, and its own modules."""
-    if part_of(source.path) != ADAPTERS:
+    if not source.path.startswith(ADAPTERS):
         return []
     public = {"quorate": {*quorate.__all__, "sync", "__version__"}, "quorate.sync": None}
     text = "an adapter uses only names that quorate or quorate.sync export"
@@ -120,18 +87,13 @@ def adapters_use_the_public_api(source: Source) -> list[Finding]:
     return findings
 
 
-def _our_modules(source: Source) -> list[Import]:
-    """Imports of our own code; `from quorate.core import codec` is read as `quorate.core.values.codec`."""
-    found: list[Import] = []
+def _our_imports(source: Source) -> Iterator[tuple[int, list[str]]]:
+    """Yield the line and the path of everything that a source imports from our own code."""
     for wanted in source.imports:
-        if wanted.module in ("quorate", "quorate.core") and wanted.names:
-            for name in wanted.names:
-                named = wanted.module == "quorate.core" or name in LAYERS
-                module = f"{wanted.module}.{name}" if named else wanted.module
-                found.append(Import(module, (), wanted.line, wanted.typing_only, 0))
-        elif wanted.module.split(".")[0] == "quorate":
-            found.append(wanted)
-    return found
+        for name in wanted.names or ("",):
+            top, *path = f"{wanted.module}.{name}".rstrip(".").split(".")
+            if top == "quorate":
+                yield wanted.line, path if path and floor_of("", path[0]) is not None else [top]
 
 
 # --- purity: decision logic does no I/O -----------------------------------------------------------
@@ -171,7 +133,7 @@ SHELLS: dict[str, str] = {
     "core/system/forks.py": "descriptors, and the epoll of the loop",
     "core/values/codec.py": "names uuid.UUID among the values it carries",
     "core/calls/background_calls.py": "waits before it sends a refused call again",
-    "core/calls/retry.py": "waits between the tries of a caller, and rolls dice for a program's own",
+    "core/calls/retry.py": "waits between attempts, and seeds the jitter of a program's own",
     "chaos/virtual/seeds.py": "runs seeds on all cores and times them",
     "chaos/virtual/stdlib_patches.py": "redirects the clocks and randomness of programs under test",
     "chaos/virtual/agents/actors.py": "agents of users, who may sleep in their turns",
@@ -180,29 +142,16 @@ SHELLS: dict[str, str] = {
     **{
         f"core/group/{name}.py": _CALLERS
         for name in (
-            *(
-                "claims",
-                "disk_full_results",
-                "group",
-                "leases",
-                "reads",
-                "rpc",
-                "cancel_scope",
-                "applied_signal",
-            ),
-            *(
-                "large_values",
-                "loop_guard",
-                "submitter",
-                "subscriptions",
-                "background_release",
-                "watch",
-            ),
+            *("applied_signal", "disk_full_results", "group", "large_values", "loop_guard"),
+            *("reads", "rpc", "submitter", "subscriptions", "watch"),
         )
     },
     **{
-        f"core/group/{name}.py": _CALLERS
-        for name in ("barriers", "mirror", "name_keeper", "guard_and_barrier_rows", "id_sequences")
+        f"core/coordination/{name}.py": _CALLERS
+        for name in (
+            *("background_release", "barriers", "cancel_scope", "claims", "id_sequences"),
+            *("guard_and_barrier_rows", "leases", "mirror", "name_keeper"),
+        )
     },
     "core/group/history_reader.py": _CALLERS,
     "core/coordination/shared_updates.py": _CALLERS,
@@ -245,7 +194,8 @@ SHELLS: dict[str, str] = {
 """Modules under `PURE` must be pure, unless they are listed here with a reason."""
 
 DECIDERS: tuple[str, ...] = (
-    *(f"hosts/server/{name}.py" for name in ("json_values", "problems", "openapi")),
+    "hosts/server/openapi.py",
+    *(f"hosts/operations/{name}.py" for name in ("json_values", "problems")),
     *(
         f"hosts/operations/{name}.py"
         for name in ("fields", "operation", "pagination", "schemas", "table")

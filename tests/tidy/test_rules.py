@@ -18,6 +18,10 @@ MUTANTS: list[tuple[Rule, str, str]] = [
     (rules.layers, "core/machine/kv.py", "import quorate.core.storage.state_store"),
     (rules.layers, "core/wire/mesh.py", "from quorate.core.raft.driver import RaftDriver"),
     (rules.layers, "core/raft/driver.py", "from quorate.core.group.proposer import Proposer"),
+    (rules.layers, "core/group/group.py", "from quorate.core.raft.driver import RaftDriver"),
+    (rules.layers, "core/new_package/x.py", "from quorate.core import errors"),
+    (rules.layers, "hosts/agents/migration/source.py", "from quorate.hosts import runs"),
+    (rules.layers, "hosts/node/stalls/monitor.py", "import quorate.hosts.node.runtime.wiring"),
     (rules.layers, "consistency/crdt.py", "from quorate.hosts import host"),
     (rules.layers, "hosts/node/host.py", "from quorate import chaos"),
     (rules.layers, "hosts/node/host.py", "import quorate"),
@@ -67,8 +71,8 @@ MUTANTS: list[tuple[Rule, str, str]] = [
 ]
 HONEST: list[tuple[Rule, str, str]] = [
     (rules.layers, "core/raft/engine.py", "from quorate.core.errors import UsageError"),
-    (rules.layers, "core/group/group.py", "from quorate.core.raft.driver import RaftDriver"),
-    (rules.layers, "core/raft/journal.py", "from quorate.core import codec"),
+    (rules.layers, "core/coordination/kv.py", "from quorate.core.group.group import Group"),
+    (rules.layers, "core/raft/journal.py", "from quorate.core.values import codec"),
     (rules.layers, "chaos/virtual/world.py", "from quorate.core.raft import driver"),
     (rules.layers, "bench/load/closed_loop.py", "import quorate"),
     (rules.layers, "bench/systems/delays.py", "from quorate.chaos.live.toxiproxy.api import Toxic"),

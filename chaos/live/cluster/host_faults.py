@@ -1,7 +1,7 @@
 """In-process faults of a host's disk, clock, Raft group and agents. Runs in the worker.
 
-Each command injects one fault through the host's API or `quorate.hosts.node.runtime.dependencies`. The
-reply counts what was done, so that a fault without effect is noticed. `counters` only reads
+Each command injects one fault through the host's API or `quorate.hosts.node.runtime.dependencies`.
+The reply counts what was done, so that a fault without effect is noticed. `counters` only reads
 counters, and `heal` undoes lasting faults.
 
     prepare(host)                                       # before the host starts

@@ -1,8 +1,8 @@
 """What equal values may differ in: the order of a dict in an object, and a model's unset fields.
 
 `serialize.py` omits both, so that equal values have one plain form. This module adds them to that
-form, and `core/values/codec.py` writes them as marks that other decoders ignore. Programs only ever see
-ordinary dicts and strings, never the classes below.
+form, and `core/values/codec.py` writes them as marks that other decoders ignore. Programs only ever
+see ordinary dicts and strings, never the classes below.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """The lease under which a host runs agents.
 
 Invariants: the host stops relying on the lease, by its own monotonic clock and a safety margin
-early, before the Raft group can let another host take over (see `core/coordination/lease_validity.py`).
-While the lease is in doubt, the host does nothing for its agents. If the leader then confirms that
-the lease never ended, no other host took over, and the host continues. If the lease has ended,
-everything that ran under it is dropped, and the host joins again under a new lease.
+early, before the Raft group can let another host take over (see
+`core/coordination/lease_validity.py`). While the lease is in doubt, the host does nothing for its
+agents. If the leader then confirms that the lease never ended, no other host took over, and the
+host continues. If the lease has ended, everything that ran under it is dropped, and the host joins
+again under a new lease.
 
 A host that cannot keep up with the log, or whose renewals are always confirmed too late, gives the
 lease up. It joins again once it has recovered.

@@ -1,7 +1,7 @@
 """The state of a host that is stopping or being removed: one phase and one deadline.
 
-All parts of the host read it. `hosts/node/shutdown.py` takes a stop through the phases. A removal only
-finishes the work, and is the only departure that can be abandoned.
+All parts of the host read it. `hosts/node/shutdown.py` takes a stop through the phases. A removal
+only finishes the work, and is the only departure that can be abandoned.
 """
 
 from __future__ import annotations

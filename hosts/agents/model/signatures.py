@@ -1,8 +1,8 @@
 """What the annotations of a method say about its arguments and its result.
 
-Only plain values travel between hosts (`core/values/typed`). A method gets what its annotations name, and
-so does a caller that knows the class. A method with only plain annotations has no `Signature`, so
-its calls cost nothing extra.
+Only plain values travel between hosts (`core/values/typed`). A method gets what its annotations
+name, and so does a caller that knows the class. A method with only plain annotations has no
+`Signature`, so its calls cost nothing extra.
 """
 
 from __future__ import annotations

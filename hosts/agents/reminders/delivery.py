@@ -1,8 +1,8 @@
 """Delivers work that the group stores as turns of this host's agents.
 
 Invariants: the turn that does the work also commits that it is done, under the epoch of the agent's
-binding, so the work takes effect once. A failed attempt changes nothing, and `core/calls/retry_policy.py`
-decides what follows it. Nothing starts while the host may not act.
+binding, so the work takes effect once. A failed attempt changes nothing, and
+`core/calls/retry_policy.py` decides what follows it. Nothing starts while the host may not act.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ class HealthCollector:
         )
 
     async def health(self, timeout_s: float) -> dict[str, Any]:
-        """Return the result of `diagnosis.evaluate` for a new survey. Raises `Stopped`."""
+        """Return the result of `api.health.evaluate` for a new survey. Raises `Stopped`."""
         return evaluate(await self.find(timeout_s, details=False))
 
     async def ok_to_stop(self, host: str, timeout_s: float) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from quorate.hosts.node.runtime.runtime import Runtime
 async def ok_to_stop(
     runtime: Runtime, found: Findings, host: str, timeout_s: float
 ) -> dict[str, Any]:
-    """Return {ok, text, problems}, with problems as in `diagnosis.evaluate`. Raises `NotFound`."""
+    """Return {ok, text, problems}, with problems as in `api.health.evaluate`. Raises `NotFound`."""
     problems = list(of_the_asked(found))
     if not problems:
         if host not in found.members:

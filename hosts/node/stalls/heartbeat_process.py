@@ -31,7 +31,7 @@ RESTART_MAX_S: Final = 60.0
 """The time between two starts doubles up to this, because a child may fail at every start."""
 READ_BYTES: Final = 1 << 16
 _PROGRAM: Final = f"import sys; sys.path[:0] = sys.argv[2:]; import {__name__} as m; m.main()"
-_PACKAGE_PARENT: Final = str(Path(__file__).parents[3])
+_PACKAGE_PARENT: Final = str(Path(__file__).parents[4])
 
 log = logging.getLogger("quorate")
 

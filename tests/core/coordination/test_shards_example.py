@@ -11,7 +11,7 @@ from quorate.core.coordination.name_registry import Registry
 from tests.core.coordination.test_discovery import freeze, outage
 from tests.hosts.runs.hosts import pause
 
-EXAMPLE = runpy.run_path(str(Path(__file__).parents[4] / "examples" / "shards.py"))
+EXAMPLE = runpy.run_path(str(Path(__file__).parents[3] / "examples" / "shards.py"))
 SHARDS = EXAMPLE["SHARDS"]
 
 

@@ -119,7 +119,7 @@ def test_the_command_has_one_way_to_the_terminal() -> None:
     """`say` is the only one that prints."""
     found = {
         path.name
-        for folder in ("cli", "api/formatting")
+        for folder in ("cli", "operations/formatting")
         for path in (ROOT / "hosts" / folder).glob("*.py")
         if re.search(r"(?<!\w)print\(", path.read_text(encoding="utf-8"))
     }

@@ -140,7 +140,7 @@ def gaps(row):
     if row.version > COMMAND_VERSION:
         yield "increase COMMAND_VERSION in core/version.py"
     if adds_data(Mock(), command) != row.charged:
-        yield f"adds_data in hosts/node/disk_space/data_growth.py must return {row.charged}{UNLESS_KEY}"
+        yield f"adds_data in data_growth.py must return {row.charged}{UNLESS_KEY}"
     if (flow_of(command) is not None) != row.flow:
         flow = "a flow" if row.flow else None
         yield f"flow_of in core/group/admission.py must return {flow}{UNLESS_KEY}"

@@ -511,7 +511,7 @@ async def nothing(*_):
     ],
 )
 def test_an_injected_bug_is_found(monkeypatch, target, bug, scenario):
-    monkeypatch.setattr(f"quorate.hosts.agents.{target}", bug)
+    monkeypatch.setattr(f"quorate.hosts.{target}", bug)
     with pytest.raises((AssertionError, ConnectionError, TimeoutError)):
         run_scenario(scenario())
 

@@ -40,18 +40,18 @@ async def only_own_consumers(self, queues, timeout_s):
 
 BUGS = {
     "workers of other hosts are missed": (
-        "client_registry.ClientRegistry.consumers",
+        "node.health.client_registry.ClientRegistry.consumers",
         only_own_consumers,
     ),
-    "new jobs are reported": ("queues.UNSERVED_AFTER_S", 0),
-    "nothing is reported": ("diagnosis._of_queues", lambda _: ()),
+    "new jobs are reported": ("node.health.queues.UNSERVED_AFTER_S", 0),
+    "nothing is reported": ("api.health._of_queues", lambda _: ()),
 }
 
 
 @pytest.mark.parametrize("bug", BUGS)
 def test_an_injected_bug_in_the_warning_is_caught(bug, monkeypatch):
     name, replacement = BUGS[bug]
-    monkeypatch.setattr(f"quorate.hosts.node.health.{name}", replacement)
+    monkeypatch.setattr(f"quorate.hosts.{name}", replacement)
     with pytest.raises(AssertionError, match="wrong warnings"):
         check_reports(3)
 
