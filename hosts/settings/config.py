@@ -459,3 +459,9 @@ def _is_secret(key: str, value: object) -> bool:
         return not isinstance(value, int | float)  # a number is the amount of a resource
     similar = difflib.get_close_matches(key.lower(), SECRETS, cutoff=MISSPELLING_CUTOFF)
     return bool(similar) and isinstance(value, str) and len(value) >= TOKEN_CHARS_MIN
+
+
+def tls_files_of(settings: Settings) -> tuple[str, str, str] | None:
+    """Return the paths of the certificate, its key and the CA, or None without TLS."""
+    tls = settings.tls
+    return None if tls is None else (str(tls.certificate), str(tls.key), str(tls.authority))

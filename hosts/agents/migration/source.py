@@ -55,8 +55,8 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.directory.hosts import HostRow
     from quorate.hosts.agents.messaging.inbox import Inbox
     from quorate.hosts.agents.messaging.parts import AgentParts
+    from quorate.hosts.agents.migration.run_protocols import LocalRuns
     from quorate.hosts.agents.model.context import AgentContext
-    from quorate.hosts.runs.local_runs import LocalRuns
 
 MOVE: Final = "agent.move"
 

@@ -15,7 +15,7 @@ from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.relay import Relay
 from quorate.hosts.agents.model.context import AgentSettings
-from quorate.hosts.settings.config import Settings
+from quorate.hosts.settings.config import Settings, tls_files_of
 
 SMALL = frozenset(
     (
@@ -89,12 +89,6 @@ class RequestSender:
 def auth_of(settings: Settings) -> Auth:
     """Return the authentication method for connections between hosts."""
     return auth_from(settings.secret, tls_files_of(settings))
-
-
-def tls_files_of(settings: Settings) -> tuple[str, str, str] | None:
-    """Return the paths of the certificate, its key and the CA, or None without TLS."""
-    tls = settings.tls
-    return None if tls is None else (str(tls.certificate), str(tls.key), str(tls.authority))
 
 
 def agent_settings_of(settings: Settings) -> AgentSettings:

@@ -22,7 +22,6 @@ from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.core.wire.relay import Relay
 from quorate.hosts.agents.health.watchdog import Watchdog
 from quorate.hosts.node.engine.engine import AgentEngine
-from quorate.hosts.node.runtime.wiring import tls_files_of
 from quorate.hosts.node.stalls.heartbeat_process import PULSE_S, HeartbeatProcess
 from quorate.hosts.node.stalls.heartbeat_thread import (
     BEGIN_S,
@@ -30,7 +29,7 @@ from quorate.hosts.node.stalls.heartbeat_thread import (
     Heartbeat,
     HeartbeatThread,
 )
-from quorate.hosts.settings.config import Settings
+from quorate.hosts.settings.config import Settings, tls_files_of
 
 STANDS: Final = "stands"
 
