@@ -21,10 +21,15 @@ def test_every_path_that_a_page_or_a_comment_names_exists():
         (path, name)
         for path, text in texts.items()
         for name in re.findall(r"`((?:core|consistency|hosts|chaos|bench|tests)/[\w/.]+)`", text)
-        if not name.endswith(".log")  # in the folder of an experiment
+        if "NAME" not in name and not name.endswith(".log")  # a file that the reader creates
     }
     assert len(named) > 100
-    assert sorted(pair for pair in named if not (ROOT / pair[1]).exists()) == []
+    missing = [
+        f"{path}: {name}"
+        for path, name in named
+        if not ((ROOT / name).exists() or (ROOT / path).parent.joinpath(name).exists())
+    ]
+    assert not missing, "\n".join(missing)
 
 
 def test_the_architecture_page_has_the_floors_that_are_checked():
