@@ -130,6 +130,9 @@ class Admission:
             has_eased, margin_s = now > flow.kept_out_at + SUSTAINED_S, flow.margin_s
             if self._is_pipelined and not has_eased:  # or the line would recover with no slack
                 margin_s += SPARE_RATIO * flow.timeout_s
+            elif self._is_pipelined and now > flow.until - flow.timeout_s / 2:
+                # No call has been late for half a timeout, so one that just fits may start.
+                margin_s = min(margin_s, flow.service_s)
             # A call that has hardly waited always starts, and so corrects an outdated margin.
             if ticket.deadline - now < min(margin_s, MARGIN_RATIO_MAX * ticket.timeout_s):
                 return self.on_expired(ticket, now)

@@ -125,3 +125,12 @@ def test_the_margin_of_slow_calls_does_not_refuse_a_call_that_has_not_waited(lin
         line.on_finish(ticket(now - 60, 60), now - 4, now)
     assert line.on_start(ticket(45, 60), 100)
     assert line.on_start(ticket(100), 100) is None
+
+
+@pytest.mark.parametrize(
+    ("now", "left_s", "starts"), [(6, 1.2, False), (8, 1.2, True), (8, 0.9, False)]
+)
+def test_a_pipeline_demands_time_to_spare_only_soon_after_a_late_call(now, left_s, starts):
+    line = Admission("the line", LineStatistics(), is_pipelined=True)
+    line.on_finish(ticket(0), 3.75, 4.75)
+    assert (line.on_start(ticket(now + left_s - 5), now) is None) == starts
