@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import Counter
 
 import pytest
 from langchain_core.messages import AIMessage, HumanMessage
@@ -37,11 +38,13 @@ async def test_the_saver_passes_the_langgraph_conformance_suite(host):
 
 
 async def test_a_conversation_of_400_kb_is_sent_and_stored_about_once(host, monkeypatch):
-    rng, sent = random.Random(0), []
+    rng, sent = random.Random(0), Counter()
 
     async def measure(call, method, args):
-        if method == "txn" and any(part.key.endswith("~") for part in args[1].parts):
-            sent.extend(len(getattr(one, "encoded", b"")) for one in args[1].parts)
+        # By key, because timing decides whether a task's writes share a checkpoint's transaction.
+        for part in args[1].parts if method == "txn" else ():
+            kind = "checkpoints" if part.key.endswith("~") or "/v/" in part.key else "writes"
+            sent[kind] += len(getattr(part, "encoded", b""))
         return await call()
 
     async def answer(state):
@@ -54,8 +57,8 @@ async def test_a_conversation_of_400_kb_is_sent_and_stored_about_once(host, monk
     messages = (await graph.aget_state(thread())).values["messages"]
     assert sum(len(one.content) for one in messages) == 400_000
     stored = sum(len(quorate.put("", row.value).encoded) for row in await rows(host))
-    print(f"stored {stored} bytes, sent {sum(sent)} bytes in checkpoints")
-    assert stored < 1_600_000 and sum(sent) < 1_700_000
+    assert stored < 1_600_000
+    assert sent["checkpoints"] < 1_500_000 and sent["writes"] < 450_000
     assert len(await history(graph.checkpointer, thread())) == 100
     await check_no_chunk_is_lost_or_leaked(host)
 

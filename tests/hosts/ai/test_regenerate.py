@@ -71,6 +71,10 @@ def test_a_regenerated_answer_repeats_no_tool(faults):
     regenerated(*faults.split())
 
 
+def test_a_run_does_not_record_the_events_that_it_reads():
+    regenerated("early")  # the case in which an answer's run reads events from the log
+
+
 CHANGES = {
     "question": lambda chat: chat.say("Another"),
     "cut": lambda chat: chat.cut(0),
