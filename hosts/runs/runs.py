@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 from quorate.core.calls.background_calls import until_answered
 from quorate.core.calls.pagination import LocalPages, Page, Pages, check_limit, paged
 from quorate.core.calls.public_api import PublicApi
-from quorate.core.calls.retry import OutcomeTracker, Retry
+from quorate.core.calls.retry import Retry
 from quorate.core.coordination.guard_and_barrier_rows import check_number
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group import fingerprints
@@ -196,7 +196,7 @@ class Runs(PublicApi):
                 return self.known(child, {KNOWN: taken.known})
 
         async def attempt(left_s: float) -> None:
-            left_s = await self._prepare(taken, left_s, outcome, is_timed=bool(delay_s or key))
+            left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s or key))
             left_s = await self._prepare_key(left_s) if key else left_s
             await self._here.begin(
                 *taken[:4],
@@ -210,13 +210,10 @@ class Runs(PublicApi):
             )
 
         start = partial(group.once.again, attempt, timeout=timeout, request_id=id_, retry=retry)
-        with OutcomeTracker() as outcome:
-            await (until_answered(start, has_timeout=bool(timeout)) if current_scope() else start())
+        await (until_answered(start, has_timeout=bool(timeout)) if current_scope() else start())
         return self.known(id_, {KNOWN: taken.known})
 
-    async def _prepare(
-        self, call: _Call, left_s: float, outcome: OutcomeTracker, *, is_timed: bool
-    ) -> float:
+    async def _prepare(self, call: _Call, left_s: float, *, is_timed: bool) -> float:
         """Learn the time, and start a missing agent if the proxy can. Returns the seconds left."""
         now = self._group.clock.monotonic
         until = now() + left_s
@@ -224,7 +221,6 @@ class Runs(PublicApi):
             await self._group.read_time_ms(left_s)
         if call.known.starts is not None and self._directory.lookup(call.agent) is None:
             await call.known.starts(until)
-            outcome.may_be_applied = True  # a later failure does not undo the start
         await self._directory.check_class(call.agent, call.known.kind, until)
         return max(0.0, until - now())
 
@@ -286,11 +282,10 @@ class Runs(PublicApi):
         self._schedules.planned(row)  # refuse a wrong `every` or `tz` at once
 
         async def attempt(left_s: float) -> None:
-            left_s = await self._prepare(taken, left_s, outcome, is_timed=True)
+            left_s = await self._prepare(taken, left_s, is_timed=True)
             await self._schedules.set(name, self._schedules.planned(row), left_s)
 
-        with OutcomeTracker() as outcome:
-            await self._group.once.again(attempt, **change)
+        await self._group.once.again(attempt, **change)
 
     async def forget(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         """Delete a schedule, if it exists. Runs that it has already started continue.

@@ -24,8 +24,7 @@ from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, was_attempt
 from quorate.hosts.agents.messaging.cancellation import renewed
 from quorate.hosts.agents.messaging.options import KEPT_HERE
-from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, after_start, is_stoppable
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, Args, Named, is_stoppable
 from quorate.hosts.agents.messaging.run_protocols import Interceptor
 from quorate.hosts.agents.model.envelope import decode_call, encode_call
 from quorate.hosts.agents.model.message import IMPLICIT, OWNER, PATIENT, RETRY_ID, WAIT_S
@@ -139,7 +138,6 @@ class AskRetry:
         self.future: asyncio.Future[Any] | None = future
         self.sent: AskHandle | None = None
         """The latest attempt."""
-        self._has_started_agent = False
         self.task: asyncio.Task[None] | None = None
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
@@ -190,17 +188,6 @@ class AskRetry:
         if self.sent is not None:
             await self.sent.give_up()
 
-    def on_sent(self, attempt: AskHandle) -> None:
-        """Record an attempt. Its error ignores a start of the agent, which is safe to repeat."""
-        self._note_start()
-        self.sent = attempt
-        if isinstance(attempt, OutgoingMessage):
-            attempt.is_attempt = True
-
-    def _note_start(self) -> None:
-        if isinstance(self.sent, OutgoingMessage):
-            self._has_started_agent |= self.sent.has_started_agent
-
     def on_failed(self, error: Unavailable) -> None:
         """Record an attempt that may be followed by another."""
         self.outcome.record(error)
@@ -227,8 +214,7 @@ class AskRetry:
         if error is None:
             future.set_result(value)
         else:
-            self._note_start()
-            future.set_exception(after_start(error) if self._has_started_agent else error)
+            future.set_exception(error)
 
 
 @dataclass(eq=False, repr=False)
@@ -259,7 +245,7 @@ class AskRetries:
         call = AskRetry(target, method, sent, self._loop.create_future())
         if not (caller and caller.storing):  # it must not overtake those tells
             with suppress(Overloaded):  # the next attempt may find room
-                call.on_sent(self._ask(target, method, args, kwargs, sent))
+                call.sent = self._ask(target, method, args, kwargs, sent)
         first = call.sent
         # The caller may change its arguments before they are sent again.
         body = encode_call(args, kwargs, method) if kwargs or not are_simple(args) else None
@@ -276,7 +262,7 @@ class AskRetries:
                         again = with_timeout(sent, None if is_patient else left_s, work)
                     arguments = (args, kwargs) if body is None else decode_call(body)
                     present = self._ask(target, method, *arguments, again)
-                    call.on_sent(present)
+                    call.sent = present
                 assert present.future is not None
                 return await present.future
             except Unavailable as error:

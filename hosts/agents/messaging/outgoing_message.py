@@ -17,7 +17,7 @@ from quorate.core.values.typed.details import MarkedValue
 from quorate.core.values.value_checks import are_simple
 from quorate.hosts.agents.activation.failed_turns import was_attempt
 from quorate.hosts.agents.messaging.breakers import Breakers
-from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, after_start, is_stoppable
+from quorate.hosts.agents.messaging.proxy_types import ProxyTypeInfo, is_stoppable
 from quorate.hosts.agents.messaging.send_order import Route
 from quorate.hosts.agents.model.classes import Method
 from quorate.hosts.agents.model.envelope import encode_call
@@ -65,9 +65,7 @@ class OutgoingMessage(Message):
         "asked_at",
         "bucket",
         "caller",
-        "has_started_agent",
         "held_in",
-        "is_attempt",
         "is_queued_tell",
         "known",
         "peer",
@@ -100,10 +98,6 @@ class OutgoingMessage(Message):
         self.was_held = False
         self.is_queued_tell = False
         """Whether it is an attempt of a guaranteed tell."""
-        self.is_attempt = False
-        """Whether an `AskRetry` reports the outcome of its call."""
-        self.has_started_agent = False
-        """Whether it may have started its agent on demand, which a failure does not undo."""
         self.stopping = False
         """Whether the caller has cancelled, and is waiting to learn the outcome."""
         self.known: ProxyTypeInfo | None = None
@@ -204,8 +198,6 @@ class OutgoingMessage(Message):
         if not ok and self.options and isinstance(value, OutcomeUnknown) and not value.request_id:
             # The message's request ID does not protect an update that the method made.
             value.request_id = "" if was_attempt(value) else self.options.get("request_id", "")
-        if not ok and self.has_started_agent and not (self.is_attempt or self.is_queued_tell):
-            value = after_start(value)
         if ok and (self.known is not None or type(value) is MarkedValue):
             value = read_answer(self.known and self.known.signature, value)
         if is_refused and (future := self.future) is not None:

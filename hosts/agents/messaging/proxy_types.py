@@ -7,15 +7,13 @@ they are sent.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from copy import copy
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
-from quorate.core.errors import Cancelled, QuorateError, Timeout, Unavailable
+from quorate.core.errors import Timeout
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.hosts.agents.model.classes import Method
 from quorate.hosts.agents.model.signatures import Signature
 
-E = TypeVar("E")
 KNOWN: Final = "known"
 """The key of this information in the options."""
 Args = tuple[Any, ...]
@@ -98,29 +96,16 @@ def split_type_info(
     return options, known
 
 
-def after_start(error: E) -> E:
-    """Return the error for a call that the cluster has failed after it began to start its agent."""
-    if not isinstance(error, Unavailable | Cancelled) or error.outcome != "not_applied":
-        return error
-    unknown = copy(error)  # other calls may get the same object
-    unknown.outcome = "unknown"
-    unknown.__cause__ = error.__cause__
-    return unknown
-
-
 async def start_missing_agent(messages: Iterable[object], until: float) -> bool:
     """Start the agent if one of the waiting messages knows how, and return whether one did."""
     for message in messages:
         known: ProxyTypeInfo | None = getattr(message, "known", None)
         if known is not None and known.starts is not None:
-            caller: Any = message
-            had_started, caller.has_started_agent = caller.has_started_agent, True
             try:
                 await known.starts(until)
-            except QuorateError as error:
-                caller.has_started_agent = had_started or error.outcome != "not_applied"
-                if isinstance(error, Timeout) and not isinstance(error, OverloadTimeout):
-                    raise Timeout(str(error)) from error  # no message was sent
+            except OverloadTimeout:
                 raise
+            except Timeout as error:  # the agent may still start, but no message was sent
+                raise Timeout(str(error)) from error
             return True
     return False

@@ -46,9 +46,6 @@ class Broken(quorate.Agent):
     async def on_start(self) -> None:
         raise ValueError("no database")
 
-    async def ping(self) -> None:
-        pass
-
 
 def failing(*errors: Exception) -> Callable[..., Awaitable[None]]:
     left = list(errors)
@@ -141,40 +138,9 @@ async def test_a_start_that_times_out_may_still_succeed(harness: AgentCluster) -
         await agents.start(SlowStarter, name, timeout=0.5)
     assert raised.value.outcome == "unknown"
     await agents.get(name).ping()
-
-
-@pytest.mark.parametrize("options", [{}, {"retry": 2}], ids=["once", "retried"])
-@pytest.mark.runner(fixture="harness")
-async def test_a_call_that_starts_its_agent_and_then_times_out_is_unknown(
-    harness: AgentCluster, options: dict[str, Any]
-) -> None:
-    await register(harness, SlowStarter)
-    agents, name = harness.hosts[0].agents, harness.name()
-    proxy = agents.get(SlowStarter, name).options(timeout=0.5, **options)
-    errors = await asyncio.gather(proxy.ping(), proxy.ping(), return_exceptions=True)
-    assert all(isinstance(error, quorate.Timeout) for error in errors)
-    assert [error.outcome for error in errors] == ["unknown", "not_applied"]
-    await agents.get(name).ping()
-
-
-@pytest.mark.runner(fixture="harness")
-async def test_a_call_whose_agent_fails_to_start_changes_nothing(harness: AgentCluster) -> None:
-    await register(harness, Broken)
-    agents, name = harness.hosts[0].agents, harness.name()
-    with pytest.raises(quorate.StartFailed) as raised:
-        await agents.get(Broken, name).ping()
-    assert raised.value.outcome == "not_applied" and not await agents.list(name)
-
-
-@pytest.mark.runner(fixture="harness")
-async def test_a_run_that_is_refused_may_have_started_its_agent(harness: AgentCluster) -> None:
-    await register(harness, Order)
-    host, name, id_ = harness.hosts[0], harness.name(), harness.name("run")
-    await host.runs.start(host.agents.get(Order, harness.name()).place(), request_id=id_)
-    for outcome in ("unknown", "not_applied"):
-        with pytest.raises(quorate.Refused) as raised:
-            await host.runs.start(host.agents.get(Order, name).place(), request_id=id_)
-        assert raised.value.outcome == outcome and await host.agents.list(name)
+    with pytest.raises(quorate.Timeout) as raised:
+        await agents.get(SlowStarter, harness.name()).options(timeout=0.5).ping()
+    assert raised.value.outcome == "not_applied", "the message was never sent"
 
 
 @pytest.mark.parametrize("expected", [quorate.Stopped, quorate.NotFound])
