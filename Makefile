@@ -144,7 +144,7 @@ bench-guard: $(READY) ## check that writes, jobs, steps and tasks need no more w
 stub: $(READY) ## regenerate quorate/sync.pyi after changing the host or client API
 	$(PY) -m tests.hosts.sync.stub
 
-reference: $(READY) ## regenerate the manual's tables of operations, commands and metrics
+reference: $(READY) ## regenerate the manual's tables of operations, commands, settings, errors and metrics
 	$(PY) -m tests.readme.reference
 
 COMPILE := $(PY) -m uv pip compile -q --upgrade --universal --generate-hashes --all-extras \

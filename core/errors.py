@@ -217,8 +217,7 @@ class AgentLost(Refused):
 
 
 class Compacted(Refused):
-    """The history at the requested revision is no longer available.
-
+    """The history at the requested revision is no longer available, or the cluster was restored.
     Read the current state as a page, then watch with `after=page.cursor`.
 
     Attributes:
@@ -297,7 +296,7 @@ class NotCommitted(Unavailable):
 
 
 class NoLeader(NotCommitted):
-    """This host knows no leader, so the request was not applied."""
+    """This host has known no leader for `leader_wait_s`, so the request was not applied."""
 
 
 class NotLeader(NotCommitted):
@@ -346,7 +345,7 @@ class MailboxFull(Overloaded):
 
 
 class BreakerOpen(NotCommitted):
-    """A circuit breaker is open, so the block was not entered.
+    """A circuit breaker is open, or an agent does not answer, so the call was not made.
 
     Attributes:
         retry_after: Seconds to wait before retrying; at most the time until the next probe.
@@ -431,7 +430,7 @@ class OutcomeUnknown(Unavailable, TimeoutError):
 
 
 class SessionExpired(Unavailable):
-    """The Raft group dropped this host's session, because there are too many newer ones.
+    """The Raft group dropped this host's session, because there are more than 4,096 newer ones.
 
     `outcome` is `unknown` if the command had already been sent.
     """

@@ -85,7 +85,8 @@ class Settings(PublicApi):
         dial: Addresses to dial instead of the members' own, by peer ID, for example those of
             proxies.
         secret: The shared secret that authenticates the hosts of a development cluster on loopback.
-        tls: The certificate, key and authority for mutual TLS between hosts.
+        tls: The certificate, key and authority for mutual TLS between hosts, which is required
+            beyond loopback.
         admin: The "address:port" on which the admin API listens. None disables the API.
         admin_token: The bearer token of the admin API. A token is required unless the API listens
             on loopback.
@@ -121,7 +122,7 @@ class Settings(PublicApi):
             hosts that see the difference stop serving.
         command_version_max: The newest command version to which the cluster switches by itself. Set
             it to the cluster's version before an upgrade, so that you can roll back until you
-            finalize the upgrade. A value below 11 counts as 11.
+            finalize the upgrade. A value from 3 to 10 counts as 11.
         clock_drift_max_ms: Updates from a host are rejected while its clock is ahead by more than
             this many milliseconds.
         store_dead_after_s: How long a host may be unreachable before its store keys are reassigned
@@ -134,16 +135,16 @@ class Settings(PublicApi):
         capacity: The resources that this host offers to agents: `memory_mb`, `cpu`, `slots`, or any
             other name used in `resources=`. `memory_mb` and `cpu` are measured if they are omitted.
         drain_timeout_s: How long a stopping host waits for its running steps, jobs and handlers,
-            and for its agents to move to other hosts.
+            and for its agents and store data to move to other hosts.
         calls_pending_max: The maximum number of agent calls from this host that can wait for an
-            answer at once.
+            answer at once. Further calls raise `Overloaded`.
         inflight_ops_max: The maximum number of commands in flight to the Raft group.
         waiting_ops_max: The maximum number of commands queued behind those in flight. Further ones
             are rejected.
         log_map_bytes_max: The maximum size of the Raft log file. Values below 32 MiB are raised to
             32 MiB. Writes wait while the log frees space, so a small file reduces throughput.
-        tune_interpreter: Tune the garbage collector and the thread switch interval for a process
-            that runs only a host. The change affects the whole process and is permanent.
+        tune_interpreter: Raise the garbage collector's thresholds, and switch threads every 0.5 ms.
+            The change affects the whole process and is permanent. `quorate host` turns it on.
         store_cache_bytes_max: The memory in which all stores and agents' states cache saved keys.
     """
 

@@ -1,14 +1,17 @@
-"""Generates the manual's tables of operations, commands and metrics.
+"""Generates the manual's tables of operations, commands, settings, errors and metrics.
 
-`make reference` rewrites the pages, and `test_http_page.py` fails if they are out of date.
+`make reference` rewrites the pages, and `test_generated_tables.py` fails if they are out of date.
 """
 
 from __future__ import annotations
 
+import dataclasses
+import inspect
 import re
 import tomllib
 from collections.abc import Callable
 
+import quorate
 from quorate.hosts.cli.parser import build
 from quorate.hosts.operations import table
 from quorate.hosts.operations.operation import Operation
@@ -17,7 +20,14 @@ from tests.tidy.source import ROOT
 
 OPERATIONS_HEAD = "| Request and name | Description |\n| --- | --- |\n"
 GAPS_HEAD = "| Missing from | Operations | Reason |\n| --- | --- | --- |\n"
-TRANSPORTS = {"python": "Python", "client": "Clients", "command": "The command"}
+TRANSPORTS = {"python": "Python", "client": "clients", "command": "the command"}
+ERROR_FAMILIES = {
+    "Usage errors": quorate.UsageError,
+    "Rejected requests": quorate.Refused,
+    "Availability errors": quorate.Unavailable,
+}
+BASE_ERRORS = (*ERROR_FAMILIES.values(), quorate.NotCommitted, quorate.OutcomeUnknown)
+"""The page explains these in a table of their own."""
 
 
 def http_page(text: str) -> str:
@@ -29,10 +39,15 @@ def http_page(text: str) -> str:
             sections[title] = sections.get(title, OPERATIONS_HEAD) + _row(operation)
     sections["Operations without a method or a command"] = GAPS_HEAD + "".join(_gaps())
     for title, rows in sections.items():
-        found = re.search(rf"^## {title}\n(?:[^|#\n].*\n|\n)*((?:\|.*\n)+)", text, re.MULTILINE)
-        assert found, f"add a section {title!r} that has a table"
-        text = text[: found.start(1)] + rows + text[found.end(1) :]
+        text = _with_table(text, title, rows)
     return text
+
+
+def _with_table(text: str, title: str, rows: str) -> str:
+    """Replace the first table of a section."""
+    found = re.search(rf"^#+ {title}\n(?:[^|#\n].*\n|\n)*((?:\|.*\n)+)", text, re.MULTILINE)
+    assert found, f"add a section {title!r} that has a table"
+    return text[: found.start(1)] + rows + text[found.end(1) :]
 
 
 def _row(operation: Operation) -> str:
@@ -49,16 +64,16 @@ def _row(operation: Operation) -> str:
 
 
 def _gaps() -> list[str]:
-    rows: list[str] = []
-    for transport, shown in TRANSPORTS.items():
-        by_reason: dict[str, list[str]] = {}
-        for name, operation in table.operations().items():
-            if transport in operation.missing:
-                by_reason.setdefault(operation.missing[transport], []).append(f"`{name}`")
-        rows += (
-            _cells(shown, ", ".join(names), _sentence(why)) for why, names in by_reason.items()
-        )
-    return rows
+    names: dict[tuple[str, str], list[str]] = {}
+    for name, operation in table.operations().items():
+        missing = operation.missing
+        for why in dict.fromkeys(missing.values()):
+            shown = [word for key, word in TRANSPORTS.items() if missing.get(key) == why]
+            names.setdefault((", ".join(shown), why), []).append(f"`{name}`")
+    return [
+        _cells(_sentence(shown)[:-1], ", ".join(operations), _sentence(why))
+        for (shown, why), operations in sorted(names.items())
+    ]
 
 
 def command_page(text: str) -> str:
@@ -83,10 +98,46 @@ def metrics_page(text: str) -> str:
     """Replace everything after the introduction."""
     text = text.partition("\n## ")[0]
     descriptions = (ROOT / "hosts/server/metric_descriptions.toml").read_text(encoding="utf-8")
-    for title, metrics in tomllib.loads(descriptions).items():
+    sections = tomllib.loads(descriptions)
+    del sections["Internal"]
+    for title, metrics in sections.items():
         text += f"\n## {title}\n\n| Metric | Description |\n| --- | --- |\n"
         text += "".join(_cells(f"`{name}`", _sentence(about)) for name, about in metrics.items())
     return text
+
+
+def hosts_page(text: str) -> str:
+    """Replace the table of settings with what the docstring of `Settings` says."""
+    attributes = inspect.cleandoc(quorate.Settings.__doc__).partition("Attributes:")[2]
+    meanings = dict(re.findall(r"^    (\w+): (.+(?:\n {8}.+)*)", attributes, re.MULTILINE))
+    rows = "| Setting | Default | Meaning | See |\n| --- | --- | --- | --- |\n"
+    for field in dataclasses.fields(quorate.Settings):
+        has_default = field.default not in (dataclasses.MISSING, None, ())
+        default = f"`{field.default}`" if has_default else "none"
+        rows += _described(text, field.name, default, meanings[field.name])
+    return _with_table(text, "All settings", rows)
+
+
+def errors_page(text: str) -> str:
+    """Replace the table of each family with the summaries of its public classes."""
+    exported = [getattr(quorate, name) for name in sorted(quorate.__all__)]
+    classes = [error for error in exported if inspect.isclass(error)]
+    page = text
+    for title, family in ERROR_FAMILIES.items():
+        rows = "| Error | Also a | Meaning | See |\n| --- | --- | --- | --- |\n"
+        for error in classes:
+            if issubclass(error, family) and error not in BASE_ERRORS:
+                bases = [f"`{base.__name__}`" for base in error.__bases__ if base is not family]
+                summary = error.__doc__.partition("\n\n")[0]
+                rows += _described(text, error.__name__, ", ".join(bases), summary)
+        page = _with_table(page, title, rows)
+    return page
+
+
+def _described(text: str, name: str, detail: str, meaning: str) -> str:
+    """Return a row that keeps its last cell, "See", which is written by hand."""
+    see = re.search(rf"^\| `{name}` \|(?:[^|]*\|){{2}}([^|]*)\|$", text, re.MULTILINE)
+    return _cells(f"`{name}`", detail, " ".join(meaning.split()), see[1].strip() if see else "")
 
 
 def _sentence(text: str) -> str:
@@ -100,6 +151,8 @@ def _cells(*cells: str) -> str:
 PAGES: dict[str, Callable[[str], str]] = {
     "reference/http-api.md": http_page,
     "reference/command-line.md": command_page,
+    "reference/hosts.md": hosts_page,
+    "reference/errors.md": errors_page,
     "reference/metrics.md": metrics_page,
 }
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import re
 from pathlib import Path
 from urllib.request import urlopen
@@ -12,7 +11,7 @@ import pytest
 
 from quorate.hosts.cli.parser import build
 from quorate.hosts.node.host import Host
-from quorate.hosts.settings.config import Settings, load_toml
+from quorate.hosts.settings.config import load_toml
 from tests.readme.pages import blocks
 from tests.tidy.source import ROOT
 
@@ -20,19 +19,6 @@ pytestmark = pytest.mark.processes
 
 PAGE = (ROOT / "docs/reference/hosts.md").read_text(encoding="utf-8")
 ROWS = re.findall(r"^\| `(\w+)` \| (.+?) \| (.+) \|$", PAGE, flags=re.MULTILINE)
-
-
-def shown(setting: dataclasses.Field[object]) -> str:
-    """How the table writes a default."""
-    default = setting.default
-    if setting.default_factory is not dataclasses.MISSING or default in (None, ()):
-        return "none"
-    return f"`{default}`"
-
-
-def test_the_table_has_every_setting_with_its_default() -> None:
-    documented = {name: default for name, default, _ in ROWS}
-    assert documented == {one.name: shown(one) for one in dataclasses.fields(Settings)}
 
 
 def test_a_file_of_settings_is_understood(tmp_path: Path) -> None:

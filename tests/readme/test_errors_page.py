@@ -7,15 +7,10 @@ import re
 import pytest
 
 import quorate
-from quorate.core import errors
+from tests.readme.reference import ERROR_FAMILIES
 from tests.tidy.source import ROOT
 
 PAGE = (ROOT / "docs/reference/errors.md").read_text(encoding="utf-8")
-FAMILIES = {
-    "Usage errors": errors.UsageError,
-    "Rejected requests": errors.Refused,
-    "Availability errors": errors.Unavailable,
-}
 PUBLIC = [getattr(quorate, name) for name in quorate.__all__]
 ERRORS = {one for one in PUBLIC if isinstance(one, type) and issubclass(one, Exception)}
 
@@ -27,12 +22,12 @@ def named(title: str) -> set[str]:
     return {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
 
 
-@pytest.mark.parametrize("title", FAMILIES)
+@pytest.mark.parametrize("title", ERROR_FAMILIES)
 def test_a_family_has_its_errors(title: str) -> None:
     for name in named(title) - {"TimeoutError"}:
-        assert issubclass(getattr(quorate, name), FAMILIES[title]), name
+        assert issubclass(getattr(quorate, name), ERROR_FAMILIES[title]), name
 
 
 def test_no_error_is_missing() -> None:
-    there = set[str]().union(*map(named, (*FAMILIES, "Base classes")))
+    there = set[str]().union(*map(named, (*ERROR_FAMILIES, "Base classes")))
     assert {one.__name__ for one in ERRORS} - {"QuorateError"} <= there

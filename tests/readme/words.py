@@ -20,7 +20,9 @@ class Command(NamedTuple):
 
 def commands(parser: Any, words: str = "", about: str = "") -> Iterator[Command]:
     """Return all runnable commands, in the order in which the help shows them."""
-    subparsers = next((one for one in parser._actions if one.dest in DOORS and one.choices), None)
+    subparsers = next(
+        (one for one in parser._actions if one.dest in SUBCOMMAND_DESTS and one.choices), None
+    )
     if subparsers is not None:
         helps = {one.dest: one.help for one in subparsers._choices_actions}
         for name, one in subparsers.choices.items():
@@ -31,7 +33,7 @@ def commands(parser: Any, words: str = "", about: str = "") -> Iterator[Command]
     yield Command(" ".join((words, *found)), frozenset(options - EVERYWHERE), about)
 
 
-DOORS = ("command", "verb", "do")
+SUBCOMMAND_DESTS = ("command", "verb", "do")
 
 
 def _shown(argument: Any) -> str:
