@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.states import RegisterEntry
 from quorate.consistency.store.keyspace import Keyspace
-from quorate.consistency.store.waits import NEVER
 from quorate.core.errors import Stopped
+from quorate.core.group.signals import NEVER
 from quorate.core.values import codec
 
 PAGE_CONFLICTS = 100

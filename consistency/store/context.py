@@ -26,7 +26,7 @@ from quorate.consistency.store.lost_keys import LostKeys
 from quorate.consistency.store.owner_timeouts import OwnerTimeouts
 from quorate.consistency.store.shadowed_values import ShadowedValues
 from quorate.consistency.store.strong_changes import StrongChanges
-from quorate.consistency.store.waits import DurableQueue, MakeFuture, Notifier, ReplicationWaitQueue
+from quorate.consistency.store.waits import DurableQueue, ReplicationWaitQueue
 from quorate.consistency.strong_plane import StrongPlane
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.coordination.kv import KV, record_of
@@ -40,6 +40,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.failure_rules import Failure, ending_error
 from quorate.core.group.group import Group
+from quorate.core.group.signals import MakeFuture, Signal
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.structures.prefix_index import PrefixIndex
 from quorate.core.system.tasks import cancel_and_wait
@@ -106,7 +107,7 @@ class StoreContext(ReplicaHooks):
         # Each wait follows an update, for which the writer has checked the caller's loop.
         self.durable = DurableQueue(context.make_future, group.deadlines)
         self.held = ReplicationWaitQueue(loop.create_future, group.deadlines)
-        self.notification = Notifier(loop.create_future, group.clock, group.deadlines)
+        self.notification = Signal(loop.create_future, group.deadlines)
         """Signalled when updates are applied or synced, a peer reports progress, or the ring or
         connectivity changes.
         """
@@ -116,7 +117,7 @@ class StoreContext(ReplicaHooks):
         self._disk_line = asyncio.Lock()
         """Keeps the order of the updates that wait for room on the disk."""
         self._ack_waiters = 0
-        self.conflict_notifier = Notifier(loop.create_future, group.clock, group.deadlines)
+        self.conflict_notifier = Signal(loop.create_future, group.deadlines)
         self.keyring = Keyring(
             context.cluster,
             context.secret,

@@ -28,7 +28,6 @@ from quorate.consistency.store.owner_choice import answering_owner, wait_for_ans
 from quorate.consistency.store.receipts import NothingDeleted, Receipt, Version
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
-from quorate.consistency.store.waits import NEVER
 from quorate.core import errors
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
@@ -46,6 +45,7 @@ from quorate.core.group.idempotency import check_request_id
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.group.rpc import STORE_WRITE, Reply
 from quorate.core.group.rpc import answer as answer_request
+from quorate.core.group.signals import NEVER
 from quorate.core.group.space_quota import RETRY_AFTER_S
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.values import codec

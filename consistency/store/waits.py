@@ -1,4 +1,4 @@
-"""Wait queues for store calls: for the local disk, for other hosts' disks, and for any change.
+"""Wait queues for store calls: for the local disk, and for other hosts' disks.
 
 Each waiting call has one future, and futures are resolved in update order. Deadlines are enforced
 by the host's periodic sweep, which is cheaper than one timer per call.
@@ -9,16 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.deadlines import Deadlines
-from quorate.core.system.clock import Clock
+from quorate.core.group.signals import NEVER, MakeFuture
 from quorate.core.system.tasks import resolve
-
-MakeFuture = Callable[[], "asyncio.Future[Any]"]
-NEVER = float("inf")
-
 
 _Waiting = tuple[int, "asyncio.Future[None]", float]
 """(sequence number, future, deadline)"""
@@ -151,66 +147,3 @@ class ReplicationWaitQueue:
 
     def statistics(self) -> dict[str, object]:
         return {"waiting": len(self._queue)}
-
-
-class _Waiter:
-    """One call that waits on a `Notifier`."""
-
-    __slots__ = ("bucket", "future", "until")
-
-    def __init__(self, future: asyncio.Future[None], until: float) -> None:
-        self.future = future
-        self.until = until
-        self.bucket: dict[Any, None] | None = None
-
-    def on_deadline(self, now: float) -> None:
-        resolve(self.future)
-
-
-class Notifier:
-    """Wakes all waiters so that they recheck their conditions. Notifications are not queued."""
-
-    def __init__(self, make_future: MakeFuture, clock: Clock, deadlines: Deadlines) -> None:
-        self._make_future = make_future
-        self._clock = clock
-        self._deadlines = deadlines
-        self._waiters: dict[_Waiter, None] = {}
-        self._stopped = False
-
-    def notify(self) -> None:
-        """Wake all current waiters."""
-        if self._waiters:
-            waiters, self._waiters = self._waiters, {}
-            for waiter in waiters:
-                resolve(waiter.future)
-
-    async def wait(self, until: float) -> bool:
-        """Wait for a notification. Return False after `until`, or if the notifier is stopped."""
-        if self._stopped or self._clock.monotonic() >= until:
-            return False
-        waiter = _Waiter(self._make_future(), until)
-        self._waiters[waiter] = None
-        if until != NEVER:
-            waiter.bucket = self._deadlines.add(until, waiter)
-        try:
-            await waiter.future
-        finally:
-            self._waiters.pop(waiter, None)
-            if waiter.bucket is not None:
-                waiter.bucket.pop(waiter, None)
-        return not self._stopped and self._clock.monotonic() < until
-
-    async def until(self, condition: Callable[[], bool], until: float) -> bool:
-        """Wait until `condition()` is true. Return False if it is still false at the deadline."""
-        while not condition():
-            if not await self.wait(until):
-                return condition()
-        return True
-
-    def stop(self) -> None:
-        """Wake all waiters, and make later waits return immediately."""
-        self._stopped = True
-        self.notify()
-
-    def statistics(self) -> dict[str, object]:
-        return {"waiting": len(self._waiters)}

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
-from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.signals import Signal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.machine import commands, results
 from quorate.core.machine.downgrade import downgrade
@@ -91,7 +91,7 @@ class CommandVersions:
         self.is_raise_blocked = False
         self.rejected: dict[str, str] = {}
         self.on_rejected: Callable[[], object] = tuple[str, ...]
-        self.switched = AppliedSignal(asyncio.Future)
+        self.switched = Signal(asyncio.Future)
 
     # --- what the members announce ----------------------------------------------------------------
 

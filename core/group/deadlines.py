@@ -41,7 +41,7 @@ class Deadlines:
     """
 
     def __init__(self, clock: Clock, scheduler: Scheduler) -> None:
-        self._clock = clock
+        self.clock = clock
         self._scheduler = scheduler
         self._per_second = 1.0 / GRANULARITY_S
         self._buckets: dict[int, Bucket] = {}
@@ -74,7 +74,7 @@ class Deadlines:
     def _sweep(self) -> None:
         self._timer = NO_TIMER
         self._sweeps_total += 1
-        now = self._clock.monotonic()
+        now = self.clock.monotonic()
         tick_now = int(now * self._per_second)
         wanted = False
         for watcher in self._watchers:

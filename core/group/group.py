@@ -27,7 +27,6 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group import wait_queue
-from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.cluster_time import ASK_TIME, ClusterTime, ClusterTimers
 from quorate.core.group.command_versions import CommandVersions
 from quorate.core.group.crash_suspect_lock import CrashIsolation
@@ -42,6 +41,7 @@ from quorate.core.group.loop_guard import LoopGuard, fail_soon
 from quorate.core.group.pending import ProposerLimits
 from quorate.core.group.reads import Reads
 from quorate.core.group.rpc import HEDGE, PeerRpc, Send
+from quorate.core.group.signals import Signal
 from quorate.core.group.submitter import Applied, Submitter
 from quorate.core.group.subscriptions import Subscriptions
 from quorate.core.group.transport import ID_BITS, KEEPALIVE, check_timeout
@@ -109,7 +109,7 @@ class Group:
         self.lacks_state = False
         """Whether this host began with an empty folder, and has never had the group's state."""
         self._caught_up_revision = 0
-        self._progress = AppliedSignal(self.own_loop.create_future)
+        self._progress = Signal(self.own_loop.create_future)
         self.folders_lost = 0
         """How many data folders have left the group since this host started."""
         self._folders: set[str] = set()

@@ -15,6 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError, Stopped
+from quorate.core.group.signals import Signal
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
 from quorate.core.system.clock import Timer
@@ -63,7 +64,7 @@ class Waits:
         self._writes = writes
         self._offered = offered
         self._is_up = is_up
-        self._ends: dict[tuple[str, str], list[asyncio.Future[None]]] = {}
+        self._ends = Signal(group.own_loop.create_future)
         self._turns: dict[str, dict[_Turn, None]] = {}
         self._next: set[_Turn] = set()
         """The turns that one of the next entries may bring."""
@@ -73,20 +74,11 @@ class Waits:
 
     def __bool__(self) -> bool:
         """Return whether a caller must hear of the next commits at once."""
-        return bool(self._ends or self._next)
+        return bool(self._ends.waiters or self._next)
 
     async def end_of(self, queue: str, id_: str) -> None:
         """Wait until a job may have ended, or the host stops."""
-        future, key = self._group.own_loop.create_future(), (queue, id_)
-        waiting = self._ends.setdefault(key, [])
-        waiting.append(future)
-        try:
-            await future
-        except asyncio.CancelledError:
-            waiting.remove(future)
-            if not waiting and self._ends.get(key) is waiting:
-                del self._ends[key]
-            raise
+        await self._ends.wait(key=(queue, id_))
 
     def turn(self, queue: str, stage: int, waiter: int) -> asyncio.Future[Turn]:
         """Return a future for the next `Turn` of `waiter`. Raises `Stopped`."""
@@ -201,15 +193,13 @@ class Waits:
         """Wake the callers for these queues, each with the IDs of the jobs that have ended."""
         for queue, ended in changed.items():
             for id_ in ended:
-                for waiter in self._ends.pop((queue, id_), ()):
-                    if not waiter.done():
-                        waiter.set_result(None)
+                self._ends.notify((queue, id_))
             for turn in self._turns.get(queue, ()):
                 self._check(turn)
 
     def on_everything_changed(self) -> None:
         changed: dict[str, list[str]] = {queue: [] for queue in self._turns}
-        for queue, id_ in self._ends:
+        for queue, id_ in self._ends.waiters:
             changed.setdefault(queue, []).append(id_)
         self.on_changed(changed)
 

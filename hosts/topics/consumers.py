@@ -18,8 +18,8 @@ from typing import Final, Protocol
 
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted, QuorateError
-from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_suspect_lock import CrashIsolation
+from quorate.core.group.signals import Signal
 from quorate.core.group.transport import GroupTransport
 from quorate.core.system.clock import Timer
 from quorate.core.system.timeouts import time_limit
@@ -51,7 +51,7 @@ class GroupMember(Protocol):
     """A member of the group."""
 
     retry: Retry
-    notification: AppliedSignal
+    notification: Signal
 
     @property
     def is_busy(self) -> bool: ...
@@ -101,7 +101,7 @@ class Consumers(ABC):
         self.prefetch_count = 0
         """How many messages to prefetch, judging by the time that the last one took."""
         self._is_settled = True
-        self.notification = AppliedSignal(process.transport.own_loop.create_future)
+        self.notification = Signal(process.transport.own_loop.create_future)
 
     @property
     @abstractmethod

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Timeout
-from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.signals import Signal
 from quorate.core.machine.limits import TXN_OPS_MAX
 from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.model.classes import AgentClass
@@ -79,7 +79,7 @@ class PendingDeclarations:
         self._classes: dict[str, AgentClass] = {}
         self._events_from = 0
         self._declared_classes: set[type[Any]] = set()
-        self.notification = AppliedSignal(background.group.own_loop.create_future)
+        self.notification = Signal(background.group.own_loop.create_future)
 
     def options(self, topic: str, options: dict[str, float]) -> None:
         for name, value in options.items():

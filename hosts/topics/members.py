@@ -13,7 +13,7 @@ from quorate.core.calls.acting_instance import acting_instance
 from quorate.core.calls.background_calls import begin_background, end_background
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout, UsageError
-from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.signals import Signal
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import start_task
 from quorate.core.system.timeouts import time_limit
@@ -75,7 +75,7 @@ class Member:
         self._task: asyncio.Task[Any] | None = None
         self._handler: asyncio.Task[Any] | None = None
         self._is_asking = self._is_left = self._is_interrupted = False
-        self.notification = AppliedSignal(self._transport.own_loop.create_future)
+        self.notification = Signal(self._transport.own_loop.create_future)
         if share.first is None:
             share.first = first
         share.check_soon()

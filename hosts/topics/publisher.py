@@ -20,8 +20,8 @@ from quorate.consistency.store.store import StoreComponents
 from quorate.consistency.store.stores import REPLICAS_MAX_HOSTS
 from quorate.consistency.store.writes import wait_for_actor
 from quorate.core.errors import NoQuorum, OutcomeUnknown, UsageError
-from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.batching import Batcher, BatchLimits
+from quorate.core.group.signals import Signal
 from quorate.core.machine import results
 from quorate.core.structures.tuples import maker
 from quorate.core.system.fence import refuse_if_lost
@@ -84,7 +84,7 @@ class Publisher:
         self._batcher = Batcher(self._group.own_loop, self._write_batch, BATCH)
         self._waiting_publishes = OrderedDict[object, None]()
         """The publishes that wait for the definition of the topics' store, oldest first."""
-        self._wait_ended = AppliedSignal(self._group.own_loop.create_future)
+        self._wait_ended = Signal(self._group.own_loop.create_future)
 
     @cached_property
     def _store(self) -> StoreComponents:

@@ -21,8 +21,8 @@ from typing import Final, NamedTuple, TypedDict
 from quorate.core.calls.retry import Retry
 from quorate.core.calls.retry_policy import is_retried, retry_after_s
 from quorate.core.errors import BreakerOpen, Compacted, Fenced, LeaseExpired, QuorateError
-from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S, CrashIsolation
+from quorate.core.group.signals import Signal
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
 from quorate.core.system.timeouts import time_limit
@@ -100,7 +100,7 @@ class _RemoteMember:
 
     def __init__(self, retry: Retry, taken: list[tuple[int, bytes | None]]) -> None:
         self.retry, self._taken = retry, taken
-        self.notification = AppliedSignal(asyncio.Future)
+        self.notification = Signal(asyncio.Future)
 
     def take(self, position: int, given: Row | Compacted) -> None:
         self._taken.append((position, given.encode() if isinstance(given, Row) else None))

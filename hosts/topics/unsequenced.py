@@ -18,7 +18,7 @@ from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.replica.states import RegisterState
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded
-from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.signals import Signal
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork, Step, Work
 from quorate.hosts.topics.message_index import Logs
@@ -59,7 +59,7 @@ class UnsequencedMessages:
         self._request_handler = background.context.request_handler
         self._number = 0
         self._changed: dict[str, None] = {}
-        self.notification = AppliedSignal(background.group.own_loop.create_future)
+        self.notification = Signal(background.group.own_loop.create_future)
         """Signalled when messages have got their positions."""
         self._own_key = ""
         """The key that `put` is writing, which need not be read back."""

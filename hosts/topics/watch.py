@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.core.errors import Compacted, Unavailable, UsageError
-from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.signals import Signal
 from quorate.core.group.watch import AFTER_CATCH_UP
 from quorate.core.machine.patterns import Pattern
 from quorate.hosts.topics import rows
@@ -55,7 +55,7 @@ class Reader:
         self._group, self._logs, self._unsequenced = background.group, logs, unsequenced
         self._topic, self.pattern = topic, Pattern(pattern)
         self.position, self.ahead = place
-        self._notification = AppliedSignal(background.group.own_loop.create_future)
+        self._notification = Signal(background.group.own_loop.create_future)
         self._waiter: Waiter | None = None
         self._count = 0
         logs.track(topic, [self])

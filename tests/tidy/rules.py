@@ -142,7 +142,7 @@ SHELLS: dict[str, str] = {
     **{
         f"core/group/{name}.py": _CALLERS
         for name in (
-            *("applied_signal", "disk_full_results", "group", "large_values", "loop_guard"),
+            *("signals", "disk_full_results", "group", "large_values", "loop_guard"),
             *("reads", "rpc", "submitter", "subscriptions", "watch"),
         )
     },

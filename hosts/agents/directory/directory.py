@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from quorate.core.errors import WrongType
 from quorate.core.group.group import Group
+from quorate.core.group.signals import Signal
 from quorate.core.machine.records import AgentRecord
-from quorate.core.system.tasks import resolve
 from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
 from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.model.crashes import has_survived
@@ -55,7 +55,7 @@ class Directory:
         self._loop = loop
         self._cache: dict[str, AgentRecord] = {}
         self._ended: dict[str, AgentRecord] = {}
-        self._waiters: dict[str, list[asyncio.Future[None]]] = {}
+        self._changed = Signal(self._loop.create_future)
         self._wanted: list[str] = []
         self._misses = 0
 
@@ -165,8 +165,8 @@ class Directory:
                     self._keep_ended(cache.pop(name))
                 else:
                     cache[name] = record
-            if name in self._waiters:
-                self._wake(name)
+            if name in self._changed.waiters:
+                self._changed.notify(name)
 
     def _keep_ended(self, record: AgentRecord) -> None:
         self._ended.pop(record.name, None)
@@ -185,12 +185,7 @@ class Directory:
 
     def wake_all(self) -> None:
         """Wake all waiters, so that they check again."""
-        for name in list(self._waiters):
-            self._wake(name)
-
-    def _wake(self, name: str) -> None:
-        for waiter in self._waiters.pop(name, ()):
-            resolve(waiter)
+        self._changed.notify_all()
 
     async def wait(self, name: str, until: float) -> bool:
         """Wait for the next change of the name or the hosts. Returns False at `until`
@@ -201,18 +196,7 @@ class Directory:
             return False
         if self.is_in_backlog(name):
             self._want(name)
-        waiter = self._loop.create_future()
-        waiters = self._waiters.setdefault(name, [])
-        waiters.append(waiter)
-        timer = self._loop.call_later(left_s, resolve, waiter, False)
-        try:
-            return await waiter is None
-        finally:
-            timer.cancel()
-            if waiter in waiters:
-                waiters.remove(waiter)
-            if not waiters and self._waiters.get(name) is waiters:
-                del self._waiters[name]
+        return await self._changed.wait(timeout_s=left_s, key=name)
 
     # --- agents whose host has gone ---------------------------------------------------------------
 
@@ -257,5 +241,5 @@ class Directory:
         return {
             "cached": len(self._cache),
             "misses_total": self._misses,
-            "waiting": sum(map(len, self._waiters.values())),
+            **self._changed.statistics(),
         }

@@ -18,7 +18,6 @@ lease up. It joins again once it has recovered.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -26,11 +25,10 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.coordination.freeze_detector import FreezeDetector
 from quorate.core.coordination.lease_validity import ATTEMPTS_PER_PERIOD_MAX, RETRY_MIN_S, margin_s
 from quorate.core.errors import LeaseExpired, QuorateError, Refused
+from quorate.core.group.signals import Signal
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.system.clock import NO_TIMER
-from quorate.core.system.tasks import resolve
-from quorate.core.system.time_slicing import in_slices
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.hosts import (
     NAMESPACE,
@@ -88,7 +86,7 @@ class HostLease:
         self._run = self._group.new_id()
         self._timer = NO_TIMER
         self._listeners: list[Listener] = []
-        self._waiters: dict[asyncio.Future[None], None] = {}
+        self._changed = Signal(context.loop.create_future)
         self._tasks = TaskSet(context.group.own_loop, "agents' lease")
         self._joining = False
         self.released = asyncio.Event()
@@ -129,14 +127,7 @@ class HostLease:
             left_s = until - self._clock()
             if left_s <= 0 or self._stopped or not alive():
                 return False
-            waiter = self._context.loop.create_future()
-            self._waiters[waiter] = None
-            timer = self._context.loop.call_later(left_s, resolve, waiter)
-            try:
-                await waiter
-            finally:
-                timer.cancel()
-                self._waiters.pop(waiter, None)
+            await self._changed.wait(timeout_s=left_s)
         return alive()
 
     @property
@@ -424,8 +415,7 @@ class HostLease:
         self.state = state
         for listener in tuple(self._listeners):
             listener(state)
-        waiters, self._waiters = deque(self._waiters), {}
-        in_slices(self._context.loop, waiters, resolve)
+        self._changed.notify_in_slices(self._context.loop)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

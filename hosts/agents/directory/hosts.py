@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.consistency.store.waits import Notifier
 from quorate.core.errors import UsageError
 from quorate.core.group.group import Group
+from quorate.core.group.signals import Signal
 from quorate.core.machine.records import AgentRecord
 from quorate.core.values import codec
 from quorate.hosts.agents.model.classes import CodeNeed
@@ -115,7 +115,7 @@ class AgentHosts:
         self._checked_at: int = -1
         self.changes = 0
         """How often the rows have changed."""
-        self.changed = Notifier(group.own_loop.create_future, group.clock, group.deadlines)
+        self.changed = Signal(group.own_loop.create_future, group.deadlines)
         """Notified when the rows change, or a host becomes reachable."""
 
     def refresh(self) -> bool:

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from quorate.consistency.merkle import initiator
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import Stopped
-from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.signals import Signal
 from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 from quorate.hosts.api.partition_view import Links, PartitionEvent, PartitionStatus, PartitionView
 from quorate.hosts.node.partition.reconciliation import (
@@ -102,7 +102,7 @@ class Partition(PublicApi):
         self._positions: deque[tuple[float, Vector]] = deque()
         self._apart: dict[str, PartitionPositions] = {}
         self._met: deque[Diverged] = deque(maxlen=CHANGED_KEYS_MAX)
-        self._notification = AppliedSignal(make_future)
+        self._notification = Signal(make_future)
         self._timer = NO_TIMER
         self._stopped = self._calm = False
         self._reports_total = 0

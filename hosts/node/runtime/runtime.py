@@ -20,13 +20,13 @@ from quorate.core.coordination.lease_keeper import LeaseKeeper
 from quorate.core.coordination.leases import Leases
 from quorate.core.coordination.name_registry import Registry
 from quorate.core.errors import InvariantBroken, QuorateError, UsageError
-from quorate.core.group.applied_signal import AppliedSignal
 from quorate.core.group.command_versions import runs_previous
 from quorate.core.group.divergence import DIGEST, DigestExchange
 from quorate.core.group.group import Group
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.request_id_expiry import RequestIdExpiry
 from quorate.core.group.rpc import URGENT, Reply
+from quorate.core.group.signals import Signal
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.time_keeper import TimeKeeper
 from quorate.core.machine.write_batch import EVENT_FIELDS, TOPICS
@@ -120,7 +120,7 @@ class Runtime(Hooks):
             folder.distrust(RESTORED)
         self.configuration = Configuration()
         self.own_loop = LoopGuard(loop, f"host {host_id!r}")
-        self.changes = AppliedSignal(self.own_loop.create_future)
+        self.changes = Signal(self.own_loop.create_future)
         """Notified when the leader or the members change."""
         self.driver: RaftDriver | None = None
         self._on_fatal = on_fatal

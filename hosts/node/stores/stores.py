@@ -24,7 +24,6 @@ from quorate.consistency.store.key_versions import KeyVersion
 from quorate.consistency.store.stores import HostStores
 from quorate.consistency.store.system_stores import refuse_internal_store
 from quorate.consistency.store.tombstones import TombstoneCollector
-from quorate.consistency.store.waits import Notifier
 from quorate.core.coordination import txn
 from quorate.core.coordination.kv import KV, record_of
 from quorate.core.errors import (
@@ -36,6 +35,7 @@ from quorate.core.errors import (
     Unavailable,
     UsageError,
 )
+from quorate.core.group.signals import Signal
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
 from quorate.core.system.clock import NO_TIMER
@@ -79,7 +79,7 @@ class Stores(StoreNotifier):
         self._leaderless_since: float | None = host.clock.monotonic()
         self._starting_until = 0.0
         """Until when calls wait for the host's first links to a majority. 0 once it had them."""
-        self._started = Notifier(host.loop.create_future, host.clock, host.group.deadlines)
+        self._started = Signal(host.loop.create_future, host.group.deadlines)
         self._proposing: asyncio.Task[None] | None = None
         self._ring_revision = 0
         self._checked_at: int = -1

@@ -25,7 +25,7 @@ from quorate.core.errors import (
     Unsupported,
 )
 from quorate.core.group import fingerprints
-from quorate.core.group.applied_signal import AppliedSignal
+from quorate.core.group.signals import Signal
 from quorate.core.system.fence import LOST, Fence, Grant, current_fence
 from quorate.core.system.tasks import cancel_and_wait, start_task
 from quorate.core.telemetry import tracing
@@ -76,7 +76,7 @@ class CallHandler:
         """(whether the frame waits its turn, its number, the frame)"""
         self._deferred: deque[tuple[float, frames.Request, bytes]] = deque()
         """(until when it waits, its call, the frame) of each answer that waits for room."""
-        self._frame_taken = AppliedSignal(host.runtime.group.own_loop.create_future)
+        self._frame_taken = Signal(host.runtime.group.own_loop.create_future)
         self._frame_numbers = count()
         self._backlog = ReplyBacklog(host.runtime.agents.parts.envelopes.links)
         self._now = host.runtime.group.clock.monotonic

@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from quorate.consistency.store.waits import NEVER, DurableQueue, Notifier, ReplicationWaitQueue
+from quorate.consistency.store.waits import DurableQueue, ReplicationWaitQueue
 from quorate.core.errors import OutcomeUnknown, Stopped
 from quorate.core.group.deadlines import Deadlines
+from quorate.core.group.signals import NEVER, Signal
 
 
 class Time:
@@ -130,7 +131,7 @@ async def test_other_hosts_disks_are_counted(
 async def test_a_notification_wakes_all_waiters_once_and_a_deadline_wakes_the_overdue(
     time: Time, deadlines: Deadlines, future: Any, /
 ) -> None:
-    news = Notifier(future, time, deadlines)
+    news = Signal(future, deadlines)
     seen: list[int] = []
     waiting = [
         asyncio.ensure_future(news.until(lambda: len(seen) > 1, time.now + 1)),
@@ -157,3 +158,19 @@ async def test_a_notification_wakes_all_waiters_once_and_a_deadline_wakes_the_ov
 async def settle() -> None:
     for _ in range(5):
         await asyncio.sleep(0)
+
+
+async def test_a_keyed_wait_ends_by_its_key_its_timer_or_cancellation(
+    time: Time, deadlines: Deadlines, future: Any, /
+) -> None:
+    signal = Signal(future)
+    notified, other, cancelled = (asyncio.ensure_future(signal.wait(key=key)) for key in "abb")
+    assert await signal.wait(timeout_s=0, key="a") is False
+    signal.notify("a")
+    cancelled.cancel()
+    assert await notified is True
+    await settle()
+    assert (other.done(), list(signal.waiters)) == (False, ["b"])
+    signal.notify_all()
+    assert await other is True
+    assert not signal.waiters
