@@ -15,7 +15,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from quorate.bench import duration_estimate, plots, results_file, tradeoffs
-from quorate.bench.cases import QUESTIONS, TOGETHER, about_agents, measures, op_of
+from quorate.bench.cases import AGENT_OPS, QUESTIONS, about_agents, measures
 from quorate.bench.plan import FULL, QUICK, Plan
 from quorate.bench.report.blocks import as_text
 from quorate.bench.report.compare import compare
@@ -39,7 +39,7 @@ def parser() -> argparse.ArgumentParser:
     one.add_argument(
         "--only",
         action="append",
-        choices=[*QUESTIONS, *TOGETHER],
+        choices=list(QUESTIONS),
         help="run only this (repeatable)",
     )
     one.add_argument(
@@ -47,9 +47,7 @@ def parser() -> argparse.ArgumentParser:
     )
     length = one.add_mutually_exclusive_group()
     length.add_argument("--quick", action="store_true", help="a short smoke test")
-    length.add_argument(
-        "--full", action="store_true", help="the full run, used for published results (default)"
-    )
+    length.add_argument("--full", action="store_true", help="the full run (default)")
     one.add_argument("--seconds", type=float, metavar="S", help="the length of one measurement")
     one.add_argument("--repetitions", type=int, metavar="N")
     one.add_argument(
@@ -165,7 +163,7 @@ def _why_left_out(plan: Plan, questions: list[str], name: str) -> str:
     if name in SYSTEMS and any(measures(question, SYSTEMS[name]) for question in questions):
         return ""
     kind = AGENT_SYSTEMS.get(name)
-    if kind is None or not any(about_agents(one) and op_of(one) in kind.ops for one in questions):
+    if kind is None or not any(AGENT_OPS.get(one) in kind.ops for one in questions):
         return f"it does not take part in {', '.join(questions)}"
     return "--quick skips it" if kind.slow and not plan.slow_peers else ""
 
@@ -193,8 +191,7 @@ def _estimated(plan: Plan, questions: list[str], systems: list[str]) -> str:
 
 def _questions(only: list[str] | None) -> list[str]:
     """Return the selected benchmarks (by default all), without duplicates and in run order."""
-    wanted = {each for name in only or QUESTIONS for each in TOGETHER.get(name, (name,))}
-    return [name for name in QUESTIONS if name in wanted]
+    return [name for name in QUESTIONS if not only or name in only]
 
 
 def _echo(text: str) -> None:

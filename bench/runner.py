@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.bench import machine_info
-from quorate.bench.cases import QUESTIONS, about_agents, measures, op_of
+from quorate.bench.cases import AGENT_OPS, QUESTIONS, about_agents, measures
 from quorate.bench.cases.context import Ask, Context
 from quorate.bench.load.closed_loop import overhead_ns
 from quorate.bench.plan import Plan
@@ -72,7 +72,7 @@ async def run(
     try:
         questions = _possible(questions, result, echo)
         here = await _systems_here(systems, questions, result, echo)
-        ops = {op_of(question) for question in questions if about_agents(question)}
+        ops = {AGENT_OPS[question] for question in questions if about_agents(question)}
         agents = await _agent_systems_here(systems, ops, result, echo)
         for n in plan.in_flight:
             result["overhead_ns"][str(n)] = await overhead_ns(n, min(0.3, plan.seconds))
@@ -125,15 +125,13 @@ def _possible(
     if "realistic" in questions and not shutil.which("cc"):
         result["results"]["realistic"] = {"missing": "its slow disk needs a C compiler, `cc`"}
         questions = [question for question in questions if question != "realistic"]
-    proxied = [question for question in questions if question in ("delays", "overload")]
     try:
-        if proxied:
+        if "overload" in questions:
             DelayedLinks.check()
     except Missing as missing:
-        for question in proxied:
-            result["results"][question] = {"missing": str(missing), "rows": []}
-            echo(f"{question} is skipped: {missing}")
-        return [question for question in questions if question not in proxied]
+        result["results"]["overload"] = {"missing": str(missing), "rows": []}
+        echo(f"overload is skipped: {missing}")
+        return [question for question in questions if question != "overload"]
     return questions
 
 
@@ -184,7 +182,6 @@ async def _agent_systems_here(
             name, {"durable": kind.durable, "synced": kind.synced, "configuration": {}}
         )
         row["configuration"] |= kind.agent_configuration()
-        row["lacks"] = kind.lacks
     return here
 
 

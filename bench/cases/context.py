@@ -52,11 +52,6 @@ class Context:
     _folders: int = 0
 
     @property
-    def distinct(self) -> list[type[System]]:
-        """The systems that are not variants of another system."""
-        return [kind for kind in self.systems if not kind.variant]
-
-    @property
     def figures(self) -> dict[str, Figure]:
         """The paired ratios and the counts so far, by their keys in `report.figures`."""
         return self.found.setdefault("figures", {})

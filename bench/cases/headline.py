@@ -12,15 +12,15 @@ from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
 from quorate.bench import paired_ratios
-from quorate.bench.cases import agents_calls
 from quorate.bench.cases.context import Context
-from quorate.bench.cases.levels import KEYS, VALUE_BYTES
 from quorate.bench.load.closed_loop import Load, summary_of, together
 from quorate.bench.plan import Plan
 from quorate.bench.report.lookup import OURS, divided
 from quorate.bench.systems.base import System, Work
 from quorate.bench.systems.quorate_stores import StoreGroup
 
+KEYS = 10_000
+VALUE_BYTES = 100
 WARMUP_S = 0.25
 AGENTS_PER_HOST = 200
 PEERS = ("etcd", "redis", "redis-waitaof")
@@ -109,9 +109,18 @@ class HeadlineGroup(StoreGroup):
         return load
 
     async def _asks(self, hosts: tuple[str, ...], fields: dict[str, Any]) -> Load:
-        names = agents_calls.names_of(agents_calls.CASES[-1], self._agents or {})
+        names = remote_names(self._agents or {})
         loads = await self._shared_load("agent_load", hosts, fields, lambda h: {"names": names[h]})
         return together(loads)
+
+
+def remote_names(agents: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Map each host to the agents of the other hosts, which it calls in turn."""
+    names: dict[str, list[str]] = {}
+    for host in agents:
+        columns = zip(*(agents[other] for other in agents if other != host), strict=True)
+        names[host] = [name for column in columns for name in column]
+    return names
 
 
 async def burst(system: System, case: Case, seconds: float) -> Load:

@@ -6,14 +6,14 @@ Each long load has a new cluster. The comparison is paired, and uses the slow di
 from __future__ import annotations
 
 from functools import partial
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from quorate.bench import paired_ratios
 from quorate.bench.cases import headline
-from quorate.bench.cases.agents_runs import spread_load
 from quorate.bench.cases.context import Context
-from quorate.bench.load.closed_loop import summary_of
+from quorate.bench.load.closed_loop import Load, summary_of, together
 from quorate.bench.report.lookup import OURS
+from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import Work
 from quorate.bench.systems.dbos import DbosPostgres
 from quorate.bench.systems.quorate_agents import AgentGroup
@@ -71,7 +71,7 @@ async def _compare(context: Context) -> None:
         for title, (steps, kilobytes, callers) in COMPARISONS.items():
             fields = {"seconds": plan.seconds, "steps": steps, "kilobytes": kilobytes}
             sides = {
-                name: partial(spread_load, system, "order_load", callers, **fields)
+                name: partial(_order_load, system, callers, **fields)
                 for name, system in ((OURS, group), ("dbos", dbos))
             }
             loads = await paired_ratios.alternate(sides, plan.pairs)
@@ -79,3 +79,13 @@ async def _compare(context: Context) -> None:
             ratio = paired_ratios.ratio(figures(loads[OURS]), figures(loads["dbos"]))
             rows = {name: summary_of(each) | {"in_flight": callers} for name, each in loads.items()}
             context.found["realistic"]["dbos"].append({"case": title, "ratio": ratio, **rows})
+
+
+async def _order_load(system: AgentSystem, callers: int, **fields: Any) -> Load:
+    """Run a load with one caller on the leader, or with many callers on all hosts."""
+    hosts = system.hosts[:callers]
+    if callers == 1 and isinstance(system, AgentGroup):
+        hosts = (await system.leader(),)
+    fields["timeout_s"] = fields["seconds"] + system.command_timeout_s
+    answers = await system.all("order_load", hosts, callers=callers // len(hosts), **fields)
+    return together([Load.from_json(answer) for answer in answers])

@@ -41,7 +41,8 @@ async def ask(context: Context) -> None:
     """Measure every operation in the clusters of the plan."""
     plan = context.plan
     sizes = [*map(ClusterSize, plan.simulated_hosts), ClusterSize(*plan.simulated_with_learners)]
-    context.figures["commit_wait_ms"] = {"value": await simulate(context, "commit_wait_ms")}
+    async with _simulation(context) as child:
+        context.figures["commit_wait_ms"] = {"value": await _call(child, "commit_wait_ms")}
     async with AsyncExitStack() as stack:
         children = {size: await stack.enter_async_context(_simulation(context)) for size in sizes}
         await asyncio.gather(*(_call(children[size], "start", **size._asdict()) for size in sizes))
@@ -69,12 +70,6 @@ def _record(
         if divided == operation and all(size in bursts for size in sizes):
             above, below = ([burst[field] for burst in bursts[size]] for size in sizes)
             context.figures[key] = paired_ratios.ratio(above, below)
-
-
-async def simulate(context: Context, measurement: str, **arguments: int) -> Any:
-    """Run a function of `simulated.costs` in a new process, and return its result."""
-    async with _simulation(context) as child:
-        return await _call(child, measurement, **arguments)
 
 
 async def _call(child: Child, measurement: str, **arguments: Any) -> Any:

@@ -1,7 +1,6 @@
 """Measures every write and read level on one cluster, for `quorate bench tradeoffs`.
 
-The phases are those of `levels`, `staleness` and `partition`. All links go through relays, which
-both delay and partition them, so no other program is needed.
+All links go through relays, which both delay and partition them, so no other program is needed.
 """
 
 from __future__ import annotations
@@ -17,16 +16,17 @@ from typing import Any, NamedTuple
 
 from quorate.bench.cases import partition
 from quorate.bench.cases.context import Context
-from quorate.bench.cases.levels import MANY
-from quorate.bench.cases.single_calls import KEYS, probe_group
 from quorate.bench.cases.staleness import Case, reading, writing
 from quorate.bench.load.closed_loop import Load, summary_of
+from quorate.bench.load.histogram import Histogram
 from quorate.bench.load.sampled_calls import Trial, together
-from quorate.bench.load.staleness import Ages, Read, WriteTimes, ages
+from quorate.bench.load.staleness import Read, WriteTimes, staleness
 from quorate.bench.report.lookup import divided
 from quorate.bench.systems.quorate_stores import COVER_WITHIN_S, ProbeGroup
 from quorate.chaos.live.cluster.relay import RelayLinks
 
+KEYS_MAX = 3_000
+IN_FLIGHT_MAX_OPS = 1024
 PARTITIONS = 2
 """The leader is in the minority of the first partition, and in the majority of the second."""
 PARTITION_MIN_S, PARTITION_MAX_S = 2.0, 15.0
@@ -94,11 +94,11 @@ class Settings:
     @property
     def keys(self) -> int:
         """Fewer for large values, and for measurements that are too short to use them all."""
-        return min(KEYS, DATA_BYTES_MAX // self.value_bytes, round(2 * KEYS * self.seconds))
+        return min(KEYS_MAX, DATA_BYTES_MAX // self.value_bytes, round(2 * KEYS_MAX * self.seconds))
 
     @property
     def in_flight(self) -> int:
-        return min(MANY, self.keys)
+        return min(IN_FLIGHT_MAX_OPS, self.keys)
 
     def rate(self, per_s: float, share: float = 1.0) -> float:
         """Return `per_s`, or less if the values would exceed `share` of the byte limit."""
@@ -112,13 +112,10 @@ class Settings:
 
 async def ask(settings: Settings, context: Context) -> None:
     """Measure all levels, and record the result as `tradeoffs`."""
-    async with probe_group(
-        context,
-        keys=settings.keys,
-        value_bytes=settings.value_bytes,
-        hosts=tuple(string.ascii_lowercase[: settings.hosts]),
-        links=partial(RelayLinks, delay_s=settings.delay_ms / 1000),
-    ) as group:
+    hosts = tuple(string.ascii_lowercase[: settings.hosts])
+    links = partial(RelayLinks, delay_s=settings.delay_ms / 1000)
+    async with context.running(partial(ProbeGroup, hosts, links=links)) as group:
+        await group.open(settings.keys, settings.value_bytes, replicas=len(hosts))
         await group.all("fill_strong")
         run = _Run(settings, group)
         await run.settle()
@@ -150,7 +147,7 @@ class _Run:
         self._many: defaultdict[Level, list[Load]] = defaultdict(list)
         self._trials: defaultdict[tuple[str, str], list[Trial]] = defaultdict(list)
         """By call and side."""
-        self._ages: defaultdict[tuple[Case, str], Ages] = defaultdict(Ages)
+        self._stale: defaultdict[tuple[Case, str], Histogram] = defaultdict(Histogram)
         """By case and the reader's side, which is "" without a partition."""
         self._updates: defaultdict[str, Counter[str]] = defaultdict(Counter)
         """The contended updates that were acknowledged, lost and in conflict, by write level."""
@@ -189,14 +186,14 @@ class _Run:
         settings, key = self._settings, f"healthy/{case.written}/{case.read}"
         writer, *readers = self._group.hosts
         per_s = settings.rate(WRITES_PER_S)
-        async with writing(self._group, writer, key, case.written, per_s, padded=True) as written:
+        async with writing(self._group, writer, key, case.written, per_s) as written:
             reads = await self._read(readers, key, case, READS_PER_S, 2 * settings.seconds)
-        self._ages[case, ""] = ages(written, reads)
+        self._stale[case, ""] = staleness(written, reads)
 
     async def partition(self, n: int) -> None:
         """Call every level on all hosts, and read on each side what both sides write."""
         group, settings = self._group, self._settings
-        _, minority = await partition.next_minority(group, n)
+        minority = await partition.next_minority(group, n)
         majority = [host for host in group.hosts if host not in minority]
         writers = (majority[0], minority[0])
         readers = {"majority": majority[-1], "minority": minority[-1]}
@@ -231,8 +228,8 @@ class _Run:
         for side, call, one in trials:
             self._trials[call, side].append(one)
         for (side, case, writer), seen in zip(watched, reads, strict=True):
-            found = ages(written[_key(n, writer, case.written)], seen)
-            self._ages[case, side] = self._ages[case, side].merge(found)
+            found = staleness(written[_key(n, writer, case.written)], seen)
+            self._stale[case, side] = self._stale[case, side].merge(found)
 
     async def _count_updates(self, levels: dict[str, str], acknowledged: Counter[str]) -> None:
         """Compare the contended keys, after a partition, with the updates that were promised."""
@@ -257,14 +254,14 @@ class _Run:
                 for level in WRITE_LEVELS:
                     key = _key(n, host, level)
                     written[key] = await stack.enter_async_context(
-                        writing(self._group, host, key, level, per_s, padded=True)
+                        writing(self._group, host, key, level, per_s)
                     )
             yield written
 
     async def _read(
         self, hosts: list[str], key: str, case: Case, per_s: float, seconds: float
     ) -> list[Read]:
-        reads, _ = await reading(
+        return await reading(
             self._group,
             hosts,
             key,
@@ -274,7 +271,6 @@ class _Run:
             bound_ms=self._settings.bound_ms,
             within_s=partition.WITHIN_S,
         )
-        return reads
 
     def row(self, level: Level) -> dict[str, Any]:
         """Return the figures of one level. Staleness is nan where no read succeeded."""
@@ -287,13 +283,13 @@ class _Run:
             "ops_per_s_each": many["ops_per_s_each"],
             "errors": alone["errors"] + many["errors"],
             "error": alone["error"] or many["error"],
-            "stale_p99_ms": self._ages[level.stale, ""].stale.percentile(99) / 1e6,
+            "stale_p99_ms": self._stale[level.stale, ""].percentile(99) / 1e6,
         }
         for side in SIDES:
             trial = together(self._trials[level.name, side])
             row[f"in_{side}_percent"] = 100 * trial.share
             row[f"in_{side}_errors"] = {kind: one.count for kind, one in trial.errors.items()}
-            row[f"stale_{side}_ms"] = self._ages[level.stale, side].stale.percentile(100) / 1e6
+            row[f"stale_{side}_ms"] = self._stale[level.stale, side].percentile(100) / 1e6
         if level.op == "put":
             updates = self._updates[level.level]
             row["acknowledged_updates"] = acknowledged = updates["acknowledged"]

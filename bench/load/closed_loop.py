@@ -171,18 +171,3 @@ async def overhead_ns(in_flight: int, seconds: float = 0.3) -> float:
         clock_ns=time.thread_time_ns,
     )
     return 1e9 / load.ops_per_s if load.ops else float("nan")
-
-
-async def call_each(
-    operation: Callable[[int], Awaitable[object]], command: Mapping[str, Any]
-) -> dict[str, float]:
-    """Call `operation` for `count` numbers from `first`, `in_flight` at a time, and time it."""
-    numbers = iter(range(command["first"], command["first"] + command["count"]))
-
-    async def caller() -> None:
-        for number in numbers:
-            await operation(number)
-
-    began = time.monotonic_ns()
-    await asyncio.gather(*(caller() for _ in range(command["in_flight"])))
-    return {"seconds": (time.monotonic_ns() - began) / 1e9}

@@ -54,15 +54,3 @@ async def bursts(
                 continue
             ops += len(burst)
             await asyncio.sleep(0)
-
-
-async def cost_ns(seconds: float = 0.2) -> float:
-    """Return the generator's overhead per call, in nanoseconds of CPU time."""
-
-    async def nothing(_: Any) -> None:
-        return None
-
-    load = await bursts(
-        nothing, range(10_000), warmup_s=0.02, seconds=seconds, clock_ns=time.thread_time_ns
-    )
-    return 1e9 / load.ops_per_s if load.ops else float("nan")

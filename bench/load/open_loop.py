@@ -13,15 +13,12 @@ import time
 from array import array
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any
 
 from quorate.bench.load.closed_loop import Load, measurement_window
 from quorate.bench.load.histogram import Histogram
 
 TICK_S = 0.002
 IN_FLIGHT_MAX_OPS = 4096
-IN_A_ROW_OPS = 64
-"""The number of non-yielding calls to make before yielding to the event loop."""
 UNANSWERED_AFTER_S = 10.0
 
 
@@ -36,9 +33,6 @@ class OpenLoopResult:
     load: Load
     missed: int
     late: int = 0
-
-    def to_json(self) -> dict[str, Any]:
-        return {**self.load.to_json(), "missed": self.missed, "late": self.late}
 
 
 async def paced(
@@ -100,46 +94,3 @@ async def paced(
     text = failures[-1] if failures else ""
     load = Load(len(samples), len(failures), seconds, Histogram.of(samples), text)
     return OpenLoopResult(load, missed, late)
-
-
-async def paced_in_a_row(
-    operation: Callable[[int], Awaitable[object]],
-    *,
-    per_s: float,
-    warmup_s: float,
-    seconds: float,
-    clock_ns: Callable[[], int] = time.perf_counter_ns,
-    sleep: Callable[[float], Awaitable[object]] = asyncio.sleep,
-) -> OpenLoopResult:
-    """Like `paced`, for operations that are answered from memory.
-
-    They run sequentially in one task, because a task each would cost more than the call. Operations
-    not started by the end of the window count as missed.
-    """
-    samples = array("q")
-    failures: list[str] = []
-    first = clock_ns()
-    begin, end = measurement_window(first, warmup_s, seconds)
-    number = tick = missed = 0
-    while (due_ns := first + round(tick * TICK_S * 1e9)) < end:
-        if (early_ns := due_ns - clock_ns()) > 0:
-            await sleep(early_ns / 1e9)
-        tick += 1
-        due = int(tick * TICK_S * per_s)
-        while number < due and (called := clock_ns()) < end:
-            try:
-                await operation(number)
-                if due_ns >= begin:
-                    samples.append(clock_ns() - min(due_ns, called))
-            except Exception as error:
-                if due_ns >= begin:
-                    failures.append(f"{type(error).__name__}: {error}")
-            number += 1
-            if number % IN_A_ROW_OPS == 0:
-                await asyncio.sleep(0)
-        if due_ns >= begin:
-            missed += due - number
-        number = due
-    text = failures[-1] if failures else ""
-    load = Load(len(samples), len(failures), seconds, Histogram.of(samples), text)
-    return OpenLoopResult(load, missed)

@@ -7,49 +7,13 @@ confirmed by a majority.
 """
 
 from dataclasses import dataclass
-from datetime import timedelta
 
 from casty import Askable, Context, actor
-
-IDLE_AFTER_S = 2.0
-VALUE_BYTES = 100
-
-
-@dataclass(frozen=True)
-class Ask(Askable[int]):
-    n: int
-
-
-@dataclass(frozen=True)
-class Put(Askable[int]):
-    n: int
-    value: bytes
 
 
 @dataclass(frozen=True)
 class Bump(Askable[tuple[str, int]]):
     pass
-
-
-@actor(initial=b"")
-async def echo(ctx: Context[bytes, Ask | Put]) -> None:
-    """Echo the number, first storing the value if there is one."""
-    await _answer(ctx)
-
-
-@actor(initial=b"", durable="write")
-async def stored(ctx: Context[bytes, Ask | Put]) -> None:
-    """Like `echo`, but every write also goes to the store."""
-    await _answer(ctx)
-
-
-@actor(initial=0, idle_after=timedelta(seconds=IDLE_AFTER_S))
-async def sleeper(ctx: Context[int, Ask]) -> None:
-    """A named actor that has state and stays idle."""
-    async for message in ctx.inbox:
-        if not ctx.state.value:
-            await ctx.state.set(1)
-        message.reply_to.tell(message.n)
 
 
 @actor(initial=0)
@@ -59,10 +23,3 @@ async def counter(ctx: Context[int, Bump]) -> None:
     async for message in ctx.inbox:
         await ctx.state.set(ctx.state.value + 1)
         message.reply_to.tell((address or "", ctx.state.value))
-
-
-async def _answer(ctx: Context[bytes, Ask | Put]) -> None:
-    async for message in ctx.inbox:
-        if isinstance(message, Put):
-            await ctx.state.set(message.value)
-        message.reply_to.tell(message.n)

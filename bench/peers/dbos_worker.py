@@ -8,7 +8,6 @@ Run by the harness, in a separate Python: `dbos_worker.py HOST DATABASE_URL`.
 
 from __future__ import annotations
 
-import os
 import sys
 from typing import Any
 
@@ -16,28 +15,10 @@ import psycopg
 import uvloop
 from dbos import DBOS
 
-from quorate.bench.load.durable_runs import STEPS, whole_runs
 from quorate.bench.load.orders import Order, pass_on, run_orders
 from quorate.chaos.process.worker import Command, serve
 
-VALUE = os.urandom(100)
 CREATE_COUNTER = "SELECT pg_advisory_xact_lock(1); CREATE TABLE IF NOT EXISTS tally AS SELECT 0 n"
-
-
-@DBOS.step()
-async def give() -> bytes:
-    return VALUE
-
-
-@DBOS.workflow()
-async def steps(n: int) -> int:
-    for _ in range(STEPS):
-        await give()
-    return n
-
-
-async def step_load(command: Command) -> dict[str, Any]:
-    return (await whole_runs(steps, command["callers"], command["seconds"])).to_json()
 
 
 pass_on_step = DBOS.step()(pass_on)
@@ -64,6 +45,6 @@ if __name__ == "__main__":
     DBOS(config={"name": "bench", "system_database_url": url, "executor_id": host})
     DBOS.launch()
     try:
-        uvloop.run(serve({"step_load": step_load, "order_load": order_load}))
+        uvloop.run(serve({"order_load": order_load}))
     finally:
         DBOS.destroy()

@@ -1,13 +1,14 @@
-"""A benchmark process that generates HTTP load, with aiohttp and keep-alive connections.
+"""A benchmark process that writes to etcd's JSON gateway, with aiohttp and keep-alive connections.
 
-A dialect builds the requests, and any status other than 200 is an error. Each request in flight has
-its own HTTP/1.1 connection, up to `CONNECTIONS_MAX`. Latency includes the wait for a connection.
+Any status other than 200 is an error. Each request in flight has its own HTTP/1.1 connection, up to
+`CONNECTIONS_MAX`. Latency includes the wait for a connection.
 
 Run by the harness: `python -m quorate.bench.peers.http_load`.
 """
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 from collections.abc import Awaitable, Callable
@@ -16,7 +17,6 @@ from typing import Any
 import aiohttp
 
 from quorate.bench.load.closed_loop import answer_load
-from quorate.bench.peers.http_dialects import DIALECTS, Request
 from quorate.chaos.process.worker import Command, serve
 from quorate.hosts.settings.loop import run as run_loop
 
@@ -37,11 +37,9 @@ def session(connections: int) -> aiohttp.ClientSession:
     )
 
 
-async def ask(http: aiohttp.ClientSession, url: str, request: Request) -> bytes:
-    """The body of the answer. Raises `Refused`, `aiohttp.ClientError`, `TimeoutError`."""
-    async with http.request(
-        request.method, url + request.path, data=request.body, headers=request.headers
-    ) as answer:
+async def ask(http: aiohttp.ClientSession, url: str, fields: object) -> bytes:
+    """POST JSON, and return the answer. Raises `Refused`, `aiohttp.ClientError`, `TimeoutError`."""
+    async with http.post(url, json=fields) as answer:
         body = await answer.read()
         if answer.status != 200:
             text = body.decode(errors="replace")[:TEXT_CHARACTERS_MAX]
@@ -50,7 +48,7 @@ async def ask(http: aiohttp.ClientSession, url: str, request: Request) -> bytes:
 
 
 async def load(command: Command) -> dict[str, Any]:
-    """Run a closed loop of `op` ("put" or "get") in `dialect`, spread over `urls`."""
+    """Run a closed loop of puts, spread over `urls`."""
     in_flight: int = command["in_flight"]
     async with session(min(in_flight, CONNECTIONS_MAX)) as http:
         return await answer_load(operation(command, http), command)
@@ -58,29 +56,26 @@ async def load(command: Command) -> dict[str, Any]:
 
 def operation(command: Command, http: aiohttp.ClientSession) -> Callable[[int], Awaitable[object]]:
     """Return the operation of the load, which cycles through all keys and addresses."""
-    dialect, urls = DIALECTS[command["dialect"]], command["urls"]
+    urls = command["urls"]
     keys = [f"bench/{n:06d}" for n in range(command["keys"])]
     count, over = len(keys), len(urls)
-    if command["op"] == "get":
-
-        async def get(n: int) -> object:
-            request = dialect.get(keys[n % count])
-            return dialect.value(await ask(http, urls[n % over], request))
-
-        return get
     value = os.urandom(command["value_bytes"])
 
     async def put(n: int) -> object:
-        return await ask(http, urls[n % over], dialect.put(keys[n % count], value))
+        fields = {"key": _text(keys[n % count].encode()), "value": _text(value)}
+        return await ask(http, urls[n % over] + "/v3/kv/put", fields)
 
     return put
 
 
+def _text(value: bytes) -> str:
+    return base64.b64encode(value).decode()
+
+
 async def post(command: Command) -> Any:
     """The JSON answer to a POST of `body` (JSON) at `url` + `path`."""
-    request = Request("POST", command["path"], json.dumps(command["body"]).encode(), {})
     async with session(1) as http:
-        return json.loads(await ask(http, command["url"], request))
+        return json.loads(await ask(http, command["url"] + command["path"], command["body"]))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
 """A benchmark process that embeds one plain PySyncObj node and generates load on it.
 
 The setup follows PySyncObj's documentation: a `SyncObj` with replicated methods, `TCPTransport`, a
-tick thread, and a journal and full dump on disk. Reads go through the log, which is its only
-linearizable read. Each completion callback issues the next operation from the tick thread. That is
-the fastest option, because no thread is woken per operation.
+tick thread, and a journal and full dump on disk. Each completion callback issues the next operation
+from the tick thread. That is the fastest option, because no thread is woken per operation.
 
 Run by the harness: `python -m quorate.bench.peers.pysyncobj_host SETTINGS`.
 """
@@ -29,7 +28,7 @@ GRACE_S = 10.0
 
 
 class Store(SyncObj):  # type: ignore[misc]
-    """A replicated dict, and a read that goes through the log."""
+    """A replicated dict."""
 
     def __init__(self, own: str, others: list[str], conf: Any) -> None:
         super().__init__(own, others, conf)  # pyright: ignore[reportUnknownMemberType]
@@ -39,10 +38,6 @@ class Store(SyncObj):  # type: ignore[misc]
     def put(self, key: str, value: bytes) -> int:
         self._values[key] = value
         return len(value)
-
-    @replicated  # pyright: ignore[reportUntypedFunctionDecorator]
-    def read(self, key: str) -> bytes | None:
-        return self._values.get(key)
 
 
 class ClosedLoop:
@@ -116,14 +111,7 @@ class Node:
         def put(n: int, callback: Any) -> None:
             self._store.put(keys[n % len(keys)], value, callback=callback)
 
-        def read(n: int, callback: Any) -> None:
-            self._store.read(keys[n % len(keys)], callback=callback)
-
-        work = ClosedLoop(
-            put if command["op"] == "put" else read,
-            command,
-            lambda: loop.call_soon_threadsafe(finished.set),
-        )
+        work = ClosedLoop(put, command, lambda: loop.call_soon_threadsafe(finished.set))
         work.start(command["in_flight"])
         try:
             await asyncio.wait_for(

@@ -36,18 +36,15 @@ LOOPBACK = ("127.0.0.2", "127.0.0.3", "127.0.0.4")
 CPUS_A_NODE = 64
 TRIES_MAX = 100
 STORE_BYTES = 100 * 1024 * 1024
-CALLER_COMMANDS = ("agent_load", "spawn", "look_up", "watch", "hurry", "watched", "unwatch")
+CALLER_COMMANDS = ("watch", "hurry", "watched", "unwatch")
 
 
-class Echo:
-    """Echoes its argument and keeps a counter in memory."""
+class Counter:
+    """Keeps a counter in memory."""
 
     def __init__(self) -> None:
         self.count = 0
         self.node = ray.get_runtime_context().get_node_id()
-
-    def ask(self, n: int) -> int:
-        return n
 
     def bump(self) -> list[Any]:
         self.count += 1
@@ -59,7 +56,7 @@ class Caller(AgentCommands):
 
     def __init__(self, hosts: dict[str, str]) -> None:
         self.hosts = hosts
-        self.echo = ray.remote(num_cpus=0, max_restarts=-1)(Echo)
+        self.counter = ray.remote(num_cpus=0, max_restarts=-1)(Counter)
 
     async def do(self, name: str, command: Command) -> Any:
         return await getattr(self, name)(command)
@@ -69,18 +66,12 @@ class Caller(AgentCommands):
 
     def call(self, name: str, op: str) -> Call:
         handle = ray.get_actor(name)
-        if op == "bump":
 
-            async def bump(_: int) -> list[Any]:
-                node, count = await handle.bump.remote()
-                return [self.hosts.get(node, node), count]
+        async def bump(_: int) -> list[Any]:
+            node, count = await handle.bump.remote()
+            return [self.hosts.get(node, node), count]
 
-            return bump
-
-        async def ask(n: int) -> int:
-            return await handle.ask.remote(n)
-
-        return ask
+        return bump
 
     async def make(self, command: Command) -> list[str]:
         """Start actors on a node, and kill any that Ray places elsewhere.
@@ -92,7 +83,7 @@ class Caller(AgentCommands):
         kept: list[str] = []
         for n in range(TRIES_MAX):
             name = f"{command['prefix']}/{command['host']}/{n}"
-            kind = self.echo.options(name=name, lifetime="detached", scheduling_strategy=place)
+            kind = self.counter.options(name=name, lifetime="detached", scheduling_strategy=place)
             handle = kind.remote()
             node, _ = await handle.bump.remote()
             if node == command["node"]:
@@ -102,22 +93,6 @@ class Caller(AgentCommands):
             if len(kept) == command["count"]:
                 return kept
         raise LookupError(f"{len(kept)} of {TRIES_MAX} actors came up on the node that was named")
-
-    async def start_named(self, name: str) -> object:
-        handle = self.echo.options(
-            name=name, lifetime="detached", scheduling_strategy="SPREAD"
-        ).remote()
-        return await handle.ask.remote(0)
-
-    async def active(self) -> int:
-        return 0
-
-    def look_up_once(self, names: list[str]) -> Any:
-        return ray.get_actor
-
-    async def find(self, name: str) -> str:
-        node, _ = await ray.get_actor(name).bump.remote()
-        return str(self.hosts.get(node, node))
 
 
 class Driver:
@@ -166,7 +141,7 @@ class Driver:
 
     def handlers(self) -> dict[str, Any]:
         handed = {name: self._handed(name) for name in CALLER_COMMANDS}
-        own = ("make", "kill_node", "renew_node", "processes", "settle")
+        own = ("make", "kill_node", "renew_node")
         return {**handed, **{name: getattr(self, name) for name in own}}
 
     def _handed(self, name: str) -> Any:
@@ -179,10 +154,6 @@ class Driver:
         command["node"] = self.nodes[command["host"]].node_id
         caller = self.callers.get(command["host"]) or next(iter(self.callers.values()))
         return await caller.do.remote("make", command)
-
-    async def settle(self, command: Command) -> dict[str, int]:
-        """Return at once, because Ray does not passivate idle actors."""
-        return {"active": 0}
 
     async def kill_node(self, command: Command) -> None:
         """Send SIGKILL to the node and all its processes."""
@@ -199,9 +170,6 @@ class Driver:
         self.nodes[host] = self._add_node(host)
         self._add_caller(host)
         await asyncio.gather(*(one.rename.remote(self._names()) for one in self.callers.values()))
-
-    async def processes(self, command: Command) -> list[int]:
-        return self._pids(self.nodes[command["host"]])
 
     def _pids(self, node: Any) -> list[int]:
         """Return the node's processes, including the raylet, and their children."""

@@ -21,7 +21,7 @@ PAGE = "report.html"
 
 
 class Picture(NamedTuple):
-    """A plot. It requires at least one of the benchmarks in `needs`."""
+    """A plot. It requires the benchmark `needs`."""
 
     name: str
     title: str
@@ -31,20 +31,8 @@ class Picture(NamedTuple):
 
 PICTURES = (
     Picture("tradeoff", "What each guarantee costs", tradeoff.picture, "tradeoffs"),
-    Picture("delays", "With a delay on every link", case_plots.delays, "delays"),
-    Picture("partition", "During a network partition", case_plots.partition, "partition"),
-    Picture("staleness", "How stale reads are", case_plots.staleness, "staleness"),
-    Picture("paced", "At a fixed rate", case_plots.paced, "paced"),
     Picture("overload", "Under overload", case_plots.overload, "overload"),
-    Picture("growth", "Cost by number of items", case_plots.growth, "growth"),
-    Picture("hosts", "Strong writes by number of hosts", case_plots.hosts, "growth"),
-    Picture("sizes", "Cost by value size", case_plots.sizes, "sizes"),
-    Picture(
-        "times",
-        "Recovery and move times",
-        case_plots.times,
-        "failover, transfer, heal, agents_moves",
-    ),
+    Picture("times", "Recovery times", case_plots.failover, "failover"),
 )
 
 

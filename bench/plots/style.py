@@ -14,7 +14,7 @@ from typing import Any
 
 import matplotlib
 from matplotlib.figure import Figure
-from matplotlib.ticker import FixedLocator, FuncFormatter, NullFormatter, NullLocator
+from matplotlib.ticker import FuncFormatter, NullFormatter
 
 Point = tuple[float, float]
 INK = "#1f2328"
@@ -153,12 +153,6 @@ def lines(axes: Any, series: Mapping[str, Sequence[Point]], pens: Mapping[str, P
             ls=pens[name].dashes,
             label=name,
         )
-
-
-def ticks_where_measured(axis: Any, series: Mapping[str, Sequence[Point]]) -> None:
-    """A tick on the x axis where something was measured, and nowhere else."""
-    axis.set_major_locator(FixedLocator(sorted({x for p in series.values() for x, _ in p})))
-    axis.set_minor_locator(NullLocator())
 
 
 def legend_below(made: Figure, axes: Any, columns: int = 4) -> None:

@@ -36,20 +36,12 @@ def figure(head: str, field: str, divisor: float = 1) -> Column:
     return head, lambda row: small(divided(metric(row, field), divisor))
 
 
-def percent(head: str, field: str, digits: int = 0) -> Column:
-    """Return a column for a field that holds a percentage."""
-    return head, lambda row: f"{number(row[field], digits)} %"
-
-
 def nonzero(head: str, field: str) -> Column:
     """Return a column for a count of problems, which is blank if there were none."""
     return head, lambda row: str(row[field] or "")
 
 
-SYSTEM = label("system", "{system}")
 RATE = whole("per s", "ops_per_s")
 SPREAD: Column = "spread", lambda row: f"{number(spread_percent(row['ops_per_s_each']))} %"
-LATENCY_US = figure("p50 us", "p50_us"), figure("p99 us", "p99_us")
 LATENCY_MS = figure("p50 ms", "p50_us", 1000), figure("p99 ms", "p99_us", 1000)
-CPU = figure("CPU us", "cpu_us_per_op")
 ERRORS = nonzero("errors", "errors")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from quorate.bench.cases import QUESTIONS
 from quorate.bench.report.blocks import Block, Lines
 from quorate.bench.report.figures import figures_table
 from quorate.bench.report.sections import sections
@@ -20,6 +21,8 @@ def report(result: dict[str, Any]) -> list[Block]:
         *sections(result["results"], result["systems"]),
         *(Lines([f"FAILED {question}: {error}"]) for question, error in result["failed"].items()),
     ]
+    if removed := sorted(result["results"].keys() - {*QUESTIONS, "tradeoffs", "figures"}):
+        blocks.append(Lines([f"Not shown, because this release lacks them: {', '.join(removed)}"]))
     if result["interrupted"]:
         blocks.append(Lines(["INTERRUPTED: the run stopped early, so this report is incomplete."]))
     return [*blocks, figures_table(result["results"].get("figures", {}))]

@@ -1,4 +1,4 @@
-"""The tables of the benchmarks `headline`, `realistic`, `waiting` and `scaling`. No I/O."""
+"""The tables of the benchmarks `headline`, `realistic` and `scaling`. No I/O."""
 
 from __future__ import annotations
 
@@ -11,12 +11,6 @@ from quorate.bench.report.lookup import OURS, matching, metric
 
 PEER_NAMES = {"etcd": "etcd", "redis": "Redis", "redis-waitaof": "Redis with `WAITAOF`"}
 ROLES = {"leader": "leader", "follower": "a follower", "total": "all hosts"}
-WAITING = {
-    "clients": "Share of a core (%) of a host with {:,} idle clients",
-    "runs": "Share of a core (%) of a host with {:,} sleeping runs",
-    "leader": "Share of a core (%) of the idle leader of {} simulated hosts",
-    "workers": "Raft commands per job, with idle workers on {} simulated hosts",
-}
 
 
 def rate(row: Row) -> str:
@@ -69,12 +63,6 @@ def operations_blocks(rows: list[Row]) -> Iterator[Block]:
         ("p50 or throughput", _latency_or_rate),
         whole("CPU (us)", "cpu_us_per_op"),
     )
-
-
-def waiting_blocks(found: Row) -> Iterator[Block]:
-    """Yield the result of `waiting`."""
-    lines = [(WAITING[key].format(row["count"]), small(row["value"])) for key, row in found.items()]
-    yield Table(("Figure", "Measured"), lines)
 
 
 def _cluster(row: Row) -> str:

@@ -8,7 +8,6 @@ from typing import Any, cast
 from quorate.bench.report.blocks import Row
 
 OURS = "quorate"
-BASE_ITEMS = 10_000
 Results = dict[str, Any]
 """The `results` of a run, by benchmark name."""
 
@@ -40,9 +39,3 @@ def find(rows: list[Row] | None, **fields: object) -> Row:
 def divided(above: float, below: float) -> float:
     """Return the ratio, or nan if `below` is zero or either figure is missing."""
     return above / below if below > 0 else math.nan
-
-
-def relative_cost(rows: list[Row], row: Row) -> float:
-    """Return the CPU cost in a row of `growth`, relative to the same operation at 10,000 items."""
-    base = find(rows, thing=row["thing"], op=row["op"], items=BASE_ITEMS)
-    return divided(row["cpu_us_per_op"], metric(base, "cpu_us_per_op"))

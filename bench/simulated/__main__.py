@@ -11,10 +11,7 @@ from quorate.bench.simulated import costs
 from quorate.chaos.process.worker import Handler, serve
 
 BURSTS = costs.BurstRunner()
-MEASUREMENTS: tuple[Callable[..., Any], ...] = (
-    *(BURSTS.start, BURSTS.prepare, BURSTS.burst),
-    *(costs.idle_leader_percent, costs.commands_per_job, costs.commit_wait_ms),
-)
+MEASUREMENTS = (BURSTS.start, BURSTS.prepare, BURSTS.burst, costs.commit_wait_ms)
 THREAD = ThreadPoolExecutor(1)
 """A simulation has its own event loops, so it needs its own thread."""
 

@@ -22,8 +22,6 @@ ROUNDS = {"ask": 20, "eventual turn": 50, "strong turn": 1, "step": 5, "job": 2}
 SETTLE_S = 1.0
 TAIL_S = 0.2
 """Work that follows the last result within this time counts as part of a load."""
-IDLE_S = 2.0
-SEQUENTIAL_JOBS = 20
 WATCHED_WRITES = 9
 WRITE_PAUSE_S = 0.037
 
@@ -108,25 +106,6 @@ def _by_role(costs: dict[str, Usage], leader: str) -> dict[str, float]:
         "follower_bytes": fmean(cost.sent_bytes for cost in followers),
         "total_bytes": sum(cost.sent_bytes for cost in costs.values()),
     }
-
-
-def idle_leader_percent(hosts: int) -> float:
-    """Return the share of a core that the leader of an idle cluster with agents uses."""
-    with metered_cluster(hosts, [Subject]) as cluster:
-        cluster.advance(SETTLE_S)
-        with _without_collections():
-            return 100 * _idle_per_s(cluster, IDLE_S)[cluster.leader].cpu_s
-
-
-def commands_per_job(hosts: int) -> float:
-    """Return the Raft commands per job, if jobs come one at a time and all hosts have a worker."""
-    with metered_cluster(hosts, [Subject]) as cluster:
-        start_workers(cluster, 1)
-        perform(cluster, "job", 1, 1)
-        cluster.advance(SETTLE_S)
-        before = cluster.commands()
-        perform(cluster, "job", 1, SEQUENTIAL_JOBS)
-        return (cluster.commands() - before) / SEQUENTIAL_JOBS
 
 
 def commit_wait_ms() -> float:

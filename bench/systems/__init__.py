@@ -6,7 +6,7 @@ from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import System
 from quorate.bench.systems.casty import Casty
 from quorate.bench.systems.celery import Celery, CeleryOnQuorate
-from quorate.bench.systems.dbos import DbosPostgres, DbosSqlite
+from quorate.bench.systems.dbos import DbosPostgres
 from quorate.bench.systems.etcd import Etcd
 from quorate.bench.systems.etcd_python import EtcdPython
 from quorate.bench.systems.langgraph import KINDS as LANGGRAPH
@@ -26,7 +26,7 @@ SYSTEMS: dict[str, type[System]] = {
 """The key-value and queue systems as the report lists them, quorate first."""
 
 AGENT_SYSTEMS: dict[str, type[AgentSystem]] = {
-    system.name: system for system in (AgentGroup, Casty, Ray, DbosSqlite, DbosPostgres, *LANGGRAPH)
+    system.name: system for system in (AgentGroup, Casty, Ray, DbosPostgres, *LANGGRAPH)
 }
 """The agent systems, quorate first."""
 

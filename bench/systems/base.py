@@ -51,14 +51,8 @@ class Work:
 class System(Processes):
     """A key-value system on three hosts."""
 
-    variant: ClassVar[bool] = False
-    """Whether this is another system with a different write path. Variants run only the `writes`
-    and `clients` benchmarks.
-    """
     only_for: ClassVar[tuple[str, ...]] = ()
     """If the system has no keys, the benchmarks that it takes part in."""
-    outside: ClassVar[bool] = False
-    """Whether the load comes from a separate client process instead of the hosts."""
     marks: ClassVar[dict[str, str]] = {}
     """Labels for the "put" and "get" results whose guarantee is weaker than elsewhere."""
 

@@ -1,7 +1,6 @@
 """casty on three loopback processes, with an embedded load and a separate Python.
 
-casty runs with its defaults, on uvloop like quorate. State is in the memory of three nodes. The
-"stored" case adds casty's SQL store, in a SQLite file on the measured disk that all nodes share.
+casty runs with its defaults, on uvloop like quorate. State is in the memory of three nodes.
 """
 
 from __future__ import annotations
@@ -20,14 +19,10 @@ class Casty(PythonPeer):
     """Three nodes."""
 
     name = "casty"
-    durable = "states in the memory of a majority of three nodes; stored: and in SQLite"
+    durable = "states in the memory of a majority of three nodes"
     peer = peer_python.Peer("casty", ("casty==0.30.2", "uvloop>=0.21,<1"), ("3.13", "3.12"))
     synced = False
-    ops = ("ask", "strong", "stored")
     drains = True
-    lacks = {  # noqa: RUF012 - a constant
-        "moves": "an actor moves when a node joins or leaves; none can be ordered to move",
-    }
 
     @classmethod
     def agent_configuration(cls) -> dict[str, Any]:
@@ -38,9 +33,7 @@ class Casty(PythonPeer):
             f"uvloop {peer_python.installed_version(python, 'uvloop')}",
             "hosts": "three processes on 127.0.0.1, ActorSystem and Cluster with their defaults",
             "load": "inside the processes, Ref.ask; the same generator as ours",
-            "local": "keys that its ring places on the host of the caller",
             "strong state": "state.set: in memory of a majority of three, nothing on a disk",
-            "stored state": "durable='write' with stores.SQL on SQLite, its own defaults",
             "drain": "an orderly end of the ActorSystem: it has no other",
         }
 
@@ -50,13 +43,7 @@ class Casty(PythonPeer):
         await self._ready()
 
     async def _start_host(self, host: str) -> None:
-        store = self.folder / "store.sqlite"
-        settings = {
-            "id": host,
-            "listen": self.peers[host],
-            "peers": self.peers,
-            "store": f"sqlite://{store}?mode=rwc",
-        }
+        settings = {"id": host, "listen": self.peers[host], "peers": self.peers}
         await self._start_peer(host, json.dumps(settings), timeout_s=START_TIMEOUT_S)
 
     async def _ready(self) -> None:

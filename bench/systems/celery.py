@@ -51,8 +51,6 @@ class Celery(_Application, Redis):
     """The application on the Redis servers."""
 
     name = "celery"
-    variant = True
-    outside = False
     only_for = ("celery",)
 
     @classmethod
@@ -74,7 +72,6 @@ class CeleryOnQuorate(_Application, AdminGroup):
     """The same application on three quorate hosts, which it reaches through clients."""
 
     name = "celery-quorate"
-    variant = True
     only_for = ("celery",)
 
     @classmethod

@@ -69,7 +69,6 @@ class Etcd(System):
     name = "etcd"
     durable = "synced to disk by a majority"
     synced = True
-    outside = True
 
     @classmethod
     def check(cls) -> None:
@@ -86,7 +85,6 @@ class Etcd(System):
             "hosts": "three processes on 127.0.0.1, default settings, logging errors only",
             "load": f"from outside: one process, etcd's own Go client {client}, one connection per "
             "128 in flight and member, dialled to the member the load names",
-            "reads": "linearizable range (the default)",
         }
 
     async def _start(self) -> None:

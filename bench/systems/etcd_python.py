@@ -22,7 +22,6 @@ class EtcdPython(Etcd):
     """Three etcd members and one Python client."""
 
     name = "etcd-python"
-    variant = True
 
     @classmethod
     def check(cls) -> None:
@@ -37,7 +36,6 @@ class EtcdPython(Etcd):
             "load": f"from outside: one Python process, aiohttp {version('aiohttp')}, etcd's JSON "
             f"gateway /v3/kv/put and /v3/kv/range, connections kept alive, one for each in flight, "
             f"{CONNECTIONS_MAX} at most",
-            "reads": "linearizable range (the default)",
         }
 
     async def start_client(self) -> None:
@@ -57,4 +55,4 @@ class EtcdPython(Etcd):
 
     async def _load_at(self, hosts: list[str], work: Work) -> Load:
         urls = [self.peers[host] for host in hosts]
-        return await run_load(self.client, "load", dialect="gateway", urls=urls, **work.fields())
+        return await run_load(self.client, "load", urls=urls, **work.fields())

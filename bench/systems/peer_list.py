@@ -12,7 +12,6 @@ import subprocess
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from quorate.bench import machine_info
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_python, postgres
 from quorate.bench.systems import celery as celery_system
 from quorate.bench.systems.agent_system import PythonPeer
@@ -46,7 +45,6 @@ def peers() -> list[PeerStatus]:
         found.append(_probe(name, kind))
         if name == "etcd":
             found.append(_etcd_driver())
-    found.append(PeerStatus("py-lmdb", "here", machine_info.library_version("lmdb") or "unknown"))
     return found
 
 

@@ -123,14 +123,6 @@ class Processes(ABC):
         chosen = self.hosts if hosts is None else hosts
         return await self.each(do, {host: {} for host in chosen}, **fields)
 
-    async def create_items(self, do: str, first: int, count: int, **fields: Any) -> float:
-        """Share `count` numbered items among the hosts, and return the slowest host's seconds."""
-        work: dict[str, dict[str, Any]] = {}
-        for host, share in zip(self.hosts, shares(count, len(self.hosts)), strict=True):
-            work[host] = {"first": first, "count": share}
-            first += share
-        return max(float(row["seconds"]) for row in await self.each(do, work, **fields))
-
     async def counted(self, leader: str, run: Callable[[], Awaitable[Load]]) -> dict[str, float]:
         """Run a load on quorate hosts, and return its `entries` and `client_calls` per call.
 

@@ -32,7 +32,6 @@ class PySyncObj(LibrarySystem):
             "hosts": "three processes on 127.0.0.1, TCPTransport, autoTick thread",
             "settings": {"journalFile": "…", "fullDumpFile": "…", **cls.conf},
             "load": "inside the processes, next operation from the completion callback",
-            "reads": "a replicated command (through the log): it has no other linearizable read",
         }
 
     async def _start(self) -> None:
@@ -64,5 +63,4 @@ class PySyncObjUnbatched(PySyncObj):
     """One message per command, sent at once."""
 
     name = "pysyncobj-unbatched"
-    variant = True
     conf: ClassVar[dict[str, Any]] = {"appendEntriesUseBatch": False}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from quorate.bench.systems.agent_system import RUNS, TELLS, AgentSystem
+from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.quorate_kv import START_TIMEOUT_S, QuorateGroup
 
 
@@ -12,8 +12,7 @@ class AgentGroup(QuorateGroup, AgentSystem):
     """Three hosts that run agents."""
 
     command_set: ClassVar[str] = "agents:AgentHostCommands"
-    ops = ("ask", "strong", "eventual", "once", *TELLS, *RUNS)
-    moves = True
+    ops = ("ask", "orders")
     drains = True
 
     @classmethod
@@ -21,7 +20,6 @@ class AgentGroup(QuorateGroup, AgentSystem):
         return {
             "agents": "in the host processes, as the callers; host.agents with its defaults",
             "agents, strong state": "put in a turn: replicated by Raft and synced by a majority",
-            "agents, eventual state": "put in a turn: synced by the host's own disk, replicated",
             "runs": "each step replicated by Raft and synced by a majority",
         }
 

@@ -15,7 +15,6 @@ from quorate.bench.systems.processes import HOSTS
 from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.workers.usage import cpu_s
 from quorate.chaos.live.cluster.links import Condition, Links
-from quorate.chaos.process.errors import ChildFailed
 
 COVER_WITHIN_S = 60.0
 LinkFactory = Callable[[Mapping[str, str]], Links]
@@ -104,12 +103,6 @@ class StoreGroup(QuorateGroup):
             "wait_covers", vector=vector, within_s=COVER_WITHIN_S, timeout_s=COVER_WITHIN_S + 5
         )
         return max(0, max(row["at_ns"] for row in rows) - since) / 1e9
-
-    async def same_content(self) -> None:
-        """Raise `ChildFailed` unless all hosts hold identical data."""
-        found = await self.all("content")
-        if len(set(found)) != 1:
-            raise ChildFailed(f"the hosts hold different states: {found}")
 
     def cpu(self) -> float:
         """Processor seconds of all hosts so far."""

@@ -26,15 +26,7 @@ class Ray(PythonPeer):
     peer = peer_python.Peer("ray", ("ray==2.60.0", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13"))
     synced = False
     slow = True
-    agents_per_host = 4
     watched_max_agents = 8
-    named_max_agents = 24
-    lacks = {  # noqa: RUF012 - a constant
-        "state": "the state of an actor is in its process: it is neither replicated nor stored",
-        "moves": "an actor stays in its process",
-        "drain": "draining a node waits for its actors to end; it moves none",
-        "local": "an actor is always another process: local is one on the caller's node",
-    }
 
     @classmethod
     def agent_configuration(cls) -> dict[str, Any]:
@@ -42,8 +34,7 @@ class Ray(PythonPeer):
             "version": peer_python.versions(cls.peer),
             "hosts": "a head and two nodes on 127.0.0.1 (ray.cluster_utils.Cluster), no dashboard",
             "load": "in an async actor on each node, await handle.method.remote(); our generator",
-            "agents": f"a process each, plain methods: {cls.agents_per_host} on each node "
-            f"({cls.watched_max_agents} of a node killed, {cls.named_max_agents} named)",
+            "agents": f"a process each, plain methods: {cls.watched_max_agents} on the killed node",
         }
 
     async def _start(self) -> None:
@@ -67,7 +58,3 @@ class Ray(PythonPeer):
         if DRIVER in self.children:
             await self.children[DRIVER].stop(STOP_WITHIN_S)
         await super().stop()
-
-    async def processes(self, host: str) -> list[int]:
-        """Return the node's Ray processes and those of its actors."""
-        return list(await self.call(host, "processes"))

@@ -28,7 +28,6 @@ class Redis(System):
     name = "redis"
     durable = "synced to the primary's disk; replicated afterwards, lost by a failover before that"
     synced = True
-    outside = True
     marks: ClassVar[dict[str, str]] = {"put": "asynchronous", "get": "primary's memory"}
     replicas_waited: ClassVar[int] = 0
 
@@ -48,7 +47,6 @@ class Redis(System):
             "hosts": "three processes on 127.0.0.1, one primary and two replicas",
             "settings": " ".join(f"{key} {value or 'off'}" for key, value in SETTINGS.items()),
             "writes": cls.durable,
-            "reads": "GET of the primary's memory: not linearizable once there is a failover",
             "load": "from outside: one Python process, a RESP client of ours on asyncio, at most "
             "8 connections with many commands in flight each, all to the primary",
         }
@@ -106,7 +104,6 @@ class RedisWait(Redis):
     """Each write is followed by `WAIT 1`; writes at the same time share one."""
 
     name = "redis-wait"
-    variant = True
     durable = (
         "synced to the primary's disk and in the memory of one replica (WAIT 1): still no quorum, "
         "a failover to the other replica loses it"
@@ -119,8 +116,6 @@ class RedisWaitAof(Redis):
     """A job waits with `WAITAOF` until a replica has synced it. This needs Redis 7.2."""
 
     name = "redis-waitaof"
-    variant = True
-    outside = False
     only_for = ("headline",)
     durable = "synced to the disks of the primary and of one replica (WAITAOF 1 1)"
     replicas_waited = 1

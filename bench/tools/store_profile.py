@@ -12,7 +12,7 @@ import argparse
 import asyncio
 from typing import Any
 
-from quorate.bench.cases.levels import KEYS, VALUE_BYTES
+from quorate.bench.cases.headline import KEYS, VALUE_BYTES
 from quorate.bench.systems.quorate_stores import StoreGroup
 from quorate.bench.tools.profiler import report, running, sample, window
 

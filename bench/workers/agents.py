@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
 from typing import Any
 
 import quorate
-from quorate.bench.load.durable_runs import STEPS, whole_runs
-from quorate.bench.load.failover_calls import FAILURES_SHOWN_MAX
 from quorate.bench.workers import agent_classes as classes
 from quorate.bench.workers.agent_commands import AgentCommands, Call
 from quorate.bench.workers.kv_commands import HostCommands
@@ -17,10 +14,6 @@ from quorate.chaos.process.worker import Command
 
 START_TIMEOUT_S = 30.0
 MAKE_AT_ONCE = 64
-DELIVERY_TIMEOUT_S = 10.0
-"""A message that has not arrived after this time counts as lost."""
-METHODS = {"ask": "ask_number", "once": "ask_number"}
-"""Method names for the operations whose own name is different."""
 
 
 class AgentHostCommands(AgentCommands, HostCommands):
@@ -47,25 +40,7 @@ class AgentHostCommands(AgentCommands, HostCommands):
         if op == "bump":
             bump = proxy.bump
             return lambda _: bump()
-        if op == "once":
-            proxy = proxy.options(delivery="exactly_once")
-        if op.startswith("tell_"):
-            return self._tell(proxy, name, op.removeprefix("tell_"))
-        return getattr(proxy, METHODS.get(op, op))
-
-    def _tell(self, proxy: Any, name: str, delivery: str) -> Call:
-        """Return a call that makes the agent message its neighbour, and waits for delivery."""
-        start, _, number = name.rpartition("/")
-        neighbour = f"{start}/{int(number) ^ 1}"
-
-        async def tell(n: int) -> None:
-            if await self.find(neighbour) != self.host.id:
-                raise LookupError(f"{neighbour} has moved, so its messages cannot be observed here")
-            delivered = classes.heard[neighbour, n] = asyncio.get_running_loop().create_future()
-            await proxy.tell_other(neighbour, n, delivery)
-            await asyncio.wait_for(delivered, DELIVERY_TIMEOUT_S)
-
-        return tell
+        return proxy.ask_number
 
     async def make(self, command: Command) -> list[str]:
         names = [f"{command['prefix']}/{self.host.id}/{n}" for n in range(command["count"])]
@@ -81,39 +56,6 @@ class AgentHostCommands(AgentCommands, HostCommands):
         await asyncio.gather(*map(one, names))
         return names
 
-    async def start_named(self, name: str) -> object:
-        return await self.agents.start(classes.Sleeper, name=name, timeout=START_TIMEOUT_S)
-
-    async def active(self) -> int:
-        return int(self.agents.statistics()["residents"]["in_memory"])
-
-    def look_up_once(self, names: list[str]) -> Callable[[str], object] | None:
-        return self.agents.look
-
-    async def find(self, name: str) -> str:
-        found = self.agents.look(name)
-        return "" if found is None else found.host
-
-    async def step_load(self, command: Command) -> dict[str, Any]:
-        """Execute runs of `op`, or the same number of plain writes. Each caller has its own
-        agent.
-        """
-        op = command["op"]
-
-        async def run(caller: int) -> None:
-            name = f"stepper/{self.host.id}/{caller}"
-            agent: Any = self.agents.get(name)
-            if op == "put":
-                for _ in range(STEPS):
-                    await self.host.kv.put(name, classes.VALUE)
-            elif op == "strong":
-                for _ in range(STEPS):
-                    await agent.strong(caller)
-            else:
-                await getattr(agent, op)(caller)
-
-        return (await whole_runs(run, command["callers"], command["seconds"])).to_json()
-
     # --- commands that only quorate supports ------------------------------------------------------
 
     async def drain(self, command: Command) -> dict[str, Any]:
@@ -125,64 +67,3 @@ class AgentHostCommands(AgentCommands, HostCommands):
 
     async def stop_agents(self, command: Command) -> int:
         return await self.agents.stop_matching(command["text"], timeout=command["within_s"])
-
-    async def fill_state(self, command: Command) -> int:
-        """Give the agent `size_bytes` of state. `where` is "store" or "memory"."""
-        proxy = self.agents.get(command["name"])
-        fill, left = getattr(proxy, f"fill_{command['where']}"), command["size_bytes"]
-        at_once = classes.TURN_BYTES if command["where"] == "store" else left
-        while left > 0:
-            await fill(min(at_once, left))
-            left -= at_once
-        return int(await proxy.held_bytes())
-
-    async def moves(self, command: Command) -> dict[str, Any]:
-        """Move an agent through the hosts in `to` while one caller calls it continuously.
-
-        The pause of a move is the latency of the slowest overlapping call, in nanoseconds. Calls
-        count from the start of the move until a call that began after the move has been answered.
-        """
-        ask = self.agents.get(command["name"]).ask_number
-        asks: list[tuple[int, int]] = []
-        answered = asyncio.Event()
-        failures: list[str] = []
-        over = asyncio.Event()
-
-        async def caller() -> None:
-            number = 0
-            while not over.is_set():
-                began = time.monotonic_ns()
-                try:
-                    await ask(number := number + 1)
-                except quorate.QuorateError as error:
-                    failures.append(f"{type(error).__name__}: {error}")
-                    await asyncio.sleep(0.001)
-                    continue
-                asks.append((began, time.monotonic_ns()))
-                answered.set()
-
-        task = asyncio.create_task(caller())
-        pauses: list[int] = []
-        calls: list[int] = []
-        try:
-            for to in command["to"]:
-                await asyncio.sleep(command["rest_s"])
-                asks.clear()
-                began = time.monotonic_ns()
-                await self.agents.move(command["name"], to, timeout=command["within_s"])
-                moved = time.monotonic_ns()
-                calls.append(moved - began)
-                await asyncio.sleep(command["rest_s"])
-                while not asks or asks[-1][0] < moved:
-                    answered.clear()
-                    await answered.wait()
-                pauses.append(max(end - start for start, end in asks))
-        finally:
-            over.set()
-            await task
-        return {
-            "pause_ns": pauses,
-            "call_ns": calls,
-            "failures": len(failures),
-            "errors": sorted(set(failures))[:FAILURES_SHOWN_MAX],
-        }

@@ -15,8 +15,6 @@ from contextlib import suppress
 from typing import Any
 
 import quorate
-from quorate.bench.load.closed_loop import call_each
-from quorate.bench.load.open_loop import paced, paced_in_a_row
 from quorate.bench.load.sampled_calls import trial
 from quorate.bench.workers.stores import CALL_TIMEOUT_S, OPEN_TIMEOUT_S, StoreCommands
 from quorate.chaos.process.worker import Command
@@ -47,26 +45,6 @@ class ProbeCommands(StoreCommands):
     def __init__(self, host: quorate.Host) -> None:
         super().__init__(host)
         self._writers: defaultdict[str, _WriterState] = defaultdict(_WriterState)
-
-    def _calls(self, op: str, level: str) -> Calls:
-        """Return a function that makes the n-th call, as in the closed loop."""
-        if op == "put":
-            return self._writing(level)
-        read, keys = self._reading(level), self.keys
-        count = len(keys)
-        return lambda n: read(keys[n % count])
-
-    async def pace(self, command: Command) -> dict[str, Any]:
-        """Make `per_s` calls per second in an open loop. Set `in_a_row` for in-memory calls."""
-        await self.open_session()
-        generate = paced_in_a_row if command["in_a_row"] else paced
-        done = await generate(
-            self._calls(command["op"], command["level"]),
-            per_s=command["per_s"],
-            warmup_s=command["warmup_s"],
-            seconds=command["seconds"],
-        )
-        return done.to_json()
 
     async def fill_strong(self, command: Command) -> None:
         """Write this host's share of the strong keys, so that linearizable reads find a value."""
@@ -162,7 +140,6 @@ class ProbeCommands(StoreCommands):
         key, level, store = command["key"], command["level"], self.store
         counter = self.counters.pn_counter(key)
         state = self._writers[key]
-        padding = self.value if command.get("padded") else b""
         options: dict[str, Any] = {"consistency": level, "timeout": CALL_TIMEOUT_S}
         if level == "session":
             options["session"] = self.host.session()
@@ -176,7 +153,7 @@ class ProbeCommands(StoreCommands):
                     await counter.increment(timeout=CALL_TIMEOUT_S)
                 else:
                     try:
-                        await store.put(key, [version, called, padding], **options)
+                        await store.put(key, [version, called, self.value], **options)
                     except quorate.Unavailable:
                         if level != "strong":
                             raise
@@ -199,23 +176,19 @@ class ProbeCommands(StoreCommands):
     async def read_versions(self, command: Command) -> dict[str, Any]:
         """Read the key `per_s` times per second for `seconds`.
 
-        Return [called, returned, version] for each read, and the error counts by name.
+        Return [called, returned, version] for each read that succeeds.
         """
         read = self._version_reading(command)
         rows: list[list[int]] = []
-        errors: dict[str, int] = {}
         first, n = time.monotonic_ns(), 0
         while n == 0 or time.monotonic_ns() < first + command["seconds"] * 1e9:
             await _until(first + round(n / command["per_s"] * 1e9))
             n += 1
             called = time.monotonic_ns()
-            try:
+            with suppress(quorate.QuorateError):
                 version = await read()
-            except quorate.QuorateError as error:
-                errors[type(error).__name__] = errors.get(type(error).__name__, 0) + 1
-                continue
-            rows.append([called, time.monotonic_ns(), version])
-        return {"rows": rows, "errors": errors}
+                rows.append([called, time.monotonic_ns(), version])
+        return {"rows": rows}
 
     def _version_reading(self, command: Command) -> Callable[[], Awaitable[int]]:
         key, level, store = command["key"], command["level"], self.store
@@ -233,11 +206,3 @@ class ProbeCommands(StoreCommands):
             return 0 if value is None else int(value[0])
 
         return read
-
-    # --- counted ----------------------------------------------------------------------------------
-
-    async def counted(self, command: Command) -> dict[str, Any]:
-        """Exactly `count` calls, `in_flight` at a time."""
-        await self.open_session()
-        call = self._calls(command["op"], command["level"])
-        return await call_each(call, {"first": 0, **command})

@@ -27,7 +27,7 @@ async def _nothing(given: bytes) -> None:
 
 
 class TopicCommands(HostCommands):
-    """The commands of the `topics` benchmark."""
+    """The commands for topics and queues."""
 
     _worker: asyncio.Task[None] | None = None
 

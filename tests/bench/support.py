@@ -65,14 +65,6 @@ def result(ours_per_s: int = 25_000) -> dict[str, Any]:
         "results": {
             "writes": [writes("quorate", ours_per_s, 40.0), writes("pysyncobj", 5_000, 160.0)],
             "failover": {"kills": 30, "ms": {"median": 700.0, "p99": 1600.0, "max": 1600.0}},
-            "idle": [
-                {
-                    "system": "quorate",
-                    "cpu_percent_max": 0.5,
-                    "rss_mb_max": 70.0,
-                    "anonymous_mb_max": 40.0,
-                }
-            ],
         },
         "failed": {},
         "sync_us": [130.0, 140.0],

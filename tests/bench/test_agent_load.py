@@ -1,4 +1,4 @@
-"""The agent workload that all systems share (loads, watches, lookups), and how peers are found."""
+"""The agent workload that all systems share (loads and watches), and how peers are found."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from quorate.bench.__main__ import _questions  # pyright: ignore[reportPrivateUsage]
-from quorate.bench.cases import TOGETHER, about_agents
-from quorate.bench.cases.agents_calls import CASES, names_of
+from quorate.bench.cases import about_agents
+from quorate.bench.cases.headline import remote_names
 from quorate.bench.load.failover_calls import AgentProber
 from quorate.bench.systems import AGENT_SYSTEMS, NAMES, SYSTEMS
 from quorate.bench.systems.base import Missing
@@ -41,19 +41,6 @@ class Here(AgentCommands):
     async def make(self, order: dict[str, Any]) -> list[str]:
         return []
 
-    async def start_named(self, name: str) -> object:
-        self.asked[name] = 0
-        return name
-
-    async def active(self) -> int:
-        return 0
-
-    def look_up_once(self, names: list[str]) -> Callable[[str], object]:
-        return self.asked.__getitem__
-
-    async def find(self, name: str) -> str:
-        return "a"
-
 
 def test_a_load_is_shared_out_over_the_agents_that_are_named() -> None:
     here = Here()
@@ -63,20 +50,6 @@ def test_a_load_is_shared_out_over_the_agents_that_are_named() -> None:
     assert row["errors"] == 0
     assert set(here.asked) == set(names)
     assert max(here.asked.values()) - min(here.asked.values()) <= 1
-
-
-def test_named_agents_are_started_once_each_and_looked_up() -> None:
-    here = Here()
-    order = {"prefix": "sleeper", "first": 10, "count": 25, "in_flight": 4, "wakes": False}
-    asyncio.run(here.spawn(order))
-    assert sorted(here.asked) == [f"sleeper/{n:06d}" for n in range(10, 35)]
-    asyncio.run(here.spawn({**order, "first": 0, "count": 10}))
-    asyncio.run(here.spawn({**order, "wakes": True}))
-    assert [n for n in range(35) if here.asked[f"sleeper/{n:06d}"]] == list(range(10, 35))
-    row = asyncio.run(here.look_up({"prefix": "sleeper", "count": 35, **WINDOW}))
-    assert row["ops"] > 0
-    with pytest.raises(KeyError):
-        asyncio.run(here.look_up({"prefix": "sleeper", "count": 36, **WINDOW}))
 
 
 class Moving:
@@ -156,23 +129,15 @@ def test_an_agent_that_does_not_come_back_is_missing() -> None:
     assert asyncio.run(scenario()) == {"at_ns": [], "missing": 1}
 
 
-def test_callers_ask_agents_where_the_case_says() -> None:
-    made = {host: [f"echo/{host}/{n}" for n in range(2)] for host in "abc"}
-    by_name = {case.name: case for case in CASES}
-    local = names_of(by_name["local ask, 200 callers, many agents"], made)
-    assert local == {"a": made["a"]}
-    assert names_of(by_name["local ask, 200 callers, one agent"], made) == {"a": made["a"][:1]}
-    remote = names_of(by_name["remote ask, 200 callers on all hosts"], made)
+def test_callers_ask_the_agents_of_the_other_hosts_in_turn() -> None:
+    remote = remote_names({host: [f"echo/{host}/{n}" for n in range(2)] for host in "abc"})
     assert list(remote) == ["a", "b", "c"]
-    for host, names in remote.items():
-        assert len(names) == 4
-        assert not any(f"/{host}/" in name for name in names)
-        assert len({name.split("/")[1] for name in names[:2]}) == 2  # both others in turn
+    assert remote["b"] == ["echo/a/0", "echo/c/0", "echo/a/1", "echo/c/1"]
 
 
-def test_agents_is_a_name_for_all_questions_about_them() -> None:
-    assert _questions(["agents", "writes"]) == ["writes", *TOGETHER["agents"]]
-    assert all(about_agents(name) for name in TOGETHER["agents"])
+def test_benchmarks_run_once_each_and_in_order() -> None:
+    assert _questions(["agents_failover", "writes", "writes"]) == ["writes", "agents_failover"]
+    assert about_agents("agents_failover")
     assert not about_agents("writes")
     assert set(NAMES) == set(SYSTEMS) | set(AGENT_SYSTEMS)
 

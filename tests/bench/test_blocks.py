@@ -29,7 +29,7 @@ def test_every_figure_of_a_whole_report_is_in_its_tables() -> None:
     run["results"]["figures"] = {"job_entries": {"value": 2.0}}
     blocks = report(run)
     assert {"25,000", "5,000"} <= set(re.findall(r"[\d,]{5,}", as_markdown(blocks)))
-    assert as_html(blocks).count("<table>") == sum(isinstance(b, Table) for b in blocks) >= 3
+    assert as_html(blocks).count("<table>") == sum(isinstance(b, Table) for b in blocks) == 2
 
 
 def test_text_from_a_result_is_not_markup() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import json
 import os
@@ -20,9 +21,12 @@ from quorate.bench.__main__ import main
 from quorate.bench.cases import QUESTIONS
 from quorate.bench.cases.context import Context
 from quorate.bench.plan import FULL, QUICK
+from quorate.bench.runner import run
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
+from quorate.bench.systems.base import Missing
+from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.systems.quorate_kv import QuorateGroup
-from tests.bench.support import result
+from tests.bench.support import lines_of, result
 
 pytestmark = pytest.mark.processes
 
@@ -60,7 +64,6 @@ def test_every_peer_of_the_catalogue_is_listed_and_looking_installs_nothing(
     wanted = {*SYSTEMS, *AGENT_SYSTEMS} - {"quorate"}
     assert wanted <= set(found)
     assert found["pysyncobj"]["state"] == "here"
-    assert found["py-lmdb"]["version"]
     assert found["etcd"]["state"] == "missing"
     assert "apt-get install" in found["etcd"]["how"]
     assert "etcdmain.Main" in found["etcd"]["how"]
@@ -149,11 +152,9 @@ def test_a_report_without_matplotlib_says_what_to_install(
 @pytest.mark.parametrize(
     ("only", "missing"),
     [
-        (["levels"], []),
-        (["topics"], ["redis"]),
-        (["idle"], ["etcd", "redis"]),
-        (["levels", "delays"], ["delays"]),
-        (["levels", "delays", "overload"], ["delays", "overload"]),
+        (["failover"], []),
+        (["headline"], ["etcd", "redis", "redis-waitaof"]),
+        (["failover", "overload"], ["overload"]),
     ],
 )
 def test_a_run_names_only_what_it_needs_and_does_so_before_it_measures(
@@ -182,7 +183,10 @@ def test_a_run_names_only_what_it_needs_and_does_so_before_it_measures(
 
 @pytest.mark.parametrize(
     ("only", "system", "why"),
-    [("agents_calls", "ray", "--quick skips it"), ("lag", "redis", "it does not take part in lag")],
+    [
+        ("agents_failover", "ray", "--quick skips it"),
+        ("failover", "redis", "it does not take part in failover"),
+    ],
 )
 def test_a_run_says_why_it_leaves_out_a_named_system(
     monkeypatch: pytest.MonkeyPatch,
@@ -199,3 +203,26 @@ def test_a_run_says_why_it_leaves_out_a_named_system(
     with suppress(KeyboardInterrupt):
         main(["run", "--quick", "--only", only, "--systems", system])
     assert f"{system} is not measured: {why}" in capsys.readouterr().err
+
+
+def test_without_a_toxiproxy_the_run_goes_on_and_says_how_to_get_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TOXIPROXY_SERVER", str(tmp_path / "none"))
+    with pytest.raises(Missing, match="install-toxiproxy"):
+        DelayedLinks.check()
+    said: list[str] = []
+    plan = QUICK.changed(seconds=0.01, repetitions=None)
+    result = asyncio.run(
+        run(
+            plan=plan,
+            questions=["overload"],
+            systems=[],
+            data=tmp_path,
+            command="",
+            echo=said.append,
+        )
+    )
+    assert result["failed"] == {}
+    assert "install-toxiproxy" in said[0]
+    assert any("install-toxiproxy" in line for line in lines_of(result["results"]))

@@ -1,4 +1,4 @@
-"""HTTP loads: the requests of each dialect, and the client against a minimal server."""
+"""The client of etcd's JSON gateway, against a minimal server."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from quorate.bench.peers import http_load
-from quorate.bench.peers.http_dialects import DIALECTS
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
@@ -20,7 +19,7 @@ ORDER = {"in_flight": 4, "keys": 8, "value_bytes": 16, "warmup_s": 0.0, "seconds
 
 
 class FakeServer:
-    """Answers both dialects from a dict; with `refuses` 503 to everything."""
+    """Stores puts in a dict. With `refuses`, it answers everything with 503."""
 
     def __init__(self, *, refuses: bool = False) -> None:
         self.refuses = refuses
@@ -50,23 +49,10 @@ class FakeServer:
             return 503, b'{"title": "no quorum"}'
         if path == "/v3/maintenance/status":
             return 200, b'{"header": {"member_id": "7"}, "leader": "7"}'
-        if path.startswith("/v3"):
-            fields = json.loads(body)
-            key = base64.b64decode(fields["key"]).decode()
-            if path == "/v3/kv/put":
-                self.data[key] = base64.b64decode(fields["value"])
-                return 200, b"{}"
-            found = self.data.get(key)
-            rows = [] if found is None else [{"value": base64.b64encode(found).decode()}]
-            return 200, json.dumps({"kvs": rows} if rows else {}).encode()
-        key = path.removeprefix("/v1/kv/")
-        if method == "PUT":
-            self.data[key] = body
-            return 200, b"{}"
-        if key not in self.data:
-            return 404, b'{"title": "NotFound"}'
-        value = {"$bytes": base64.b64encode(self.data[key]).decode()}
-        return 200, json.dumps({"key": key, "value": value}).encode()
+        assert (method, path) == ("POST", "/v3/kv/put")
+        fields = json.loads(body)
+        self.data[base64.b64decode(fields["key"]).decode()] = base64.b64decode(fields["value"])
+        return 200, b"{}"
 
 
 @asynccontextmanager
@@ -78,45 +64,19 @@ async def serving(fake: FakeServer) -> AsyncGenerator[FakeServer]:
         yield fake
 
 
-@pytest.mark.parametrize("name", sorted(DIALECTS))
-def test_a_dialect_reads_its_own_writes(name: str) -> None:
-    fake, dialect = FakeServer(), DIALECTS[name]
-    put, get = dialect.put("bench/1", b"\x00\xff"), dialect.get("bench/1")
-    assert fake.answer(put.method, put.path, put.body or b"")[0] == 200
-    status, body = fake.answer(get.method, get.path, get.body or b"")
-    assert (status, dialect.value(body)) == (200, b"\x00\xff")
-
-
-def test_an_absent_key_at_the_gateway_is_no_value() -> None:
-    with pytest.raises(LookupError):
-        DIALECTS["gateway"].value(b'{"header": {}}')
-
-
-@pytest.mark.parametrize("name", sorted(DIALECTS))
-async def test_a_load_keeps_its_connections_and_reads_what_it_wrote(name: str) -> None:
+async def test_a_load_keeps_its_connections_and_writes_every_key() -> None:
     async with serving(FakeServer()) as fake, http_load.session(4) as http:
-        order = {**ORDER, "dialect": name, "urls": [fake.url]}
+        order = {**ORDER, "urls": [fake.url]}
         put = http_load.operation({**order, "op": "put"}, http)
         await asyncio.gather(*map(put, range(32)))
         assert len(fake.data) == 8
         assert fake.connections <= 4
-        get = http_load.operation({**order, "op": "get"}, http)
-        found = await asyncio.gather(*map(get, range(8)))
-        assert set(found) == set(fake.data.values())
-
-
-@pytest.mark.parametrize("name", sorted(DIALECTS))
-async def test_reading_nothing_is_an_error_and_no_fast_success(name: str) -> None:
-    async with serving(FakeServer()) as fake:
-        order = {**ORDER, "op": "get", "dialect": name, "urls": [fake.url]}
-        done = await http_load.load(order)
-        assert done["ops"] == 0
-        assert done["errors"] >= 4
+        assert {len(value) for value in fake.data.values()} == {16}
 
 
 async def test_a_refusal_raises_with_the_servers_message() -> None:
     async with serving(FakeServer(refuses=True)) as fake:
-        order = {**ORDER, "op": "put", "dialect": "admin", "urls": [fake.url]}
+        order = {**ORDER, "op": "put", "urls": [fake.url]}
         done = await http_load.load(order)
         assert done["ops"] == 0
         assert "503" in done["error"]

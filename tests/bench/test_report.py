@@ -51,10 +51,9 @@ def test_a_weaker_guarantee_is_marked_beside_its_figures() -> None:
 
 def test_only_what_was_measured_is_reported_and_compared() -> None:
     partial = result()
-    partial["results"]["restart"] = {"entries": 100_000, "replay_s": 0.1}
     text = as_text(report(partial))
-    assert "Restart with 100,000 entries: 0.10 s for a full replay" in text.splitlines()
-    assert "not measured" not in text and "leadership transfer" not in text
+    assert "Failover after kill -9, 30 times: p50 700 ms, p99 1600 ms, worst 1600 ms" in text
+    assert "not measured" not in text and "Overload" not in text
     del partial["results"]["writes"]
     whole = result()
     whole["results"]["figures"] = {"put_calls": {"value": 900}, "job_entries": {"value": 3}}
@@ -122,19 +121,26 @@ def test_a_comparison_gives_ratios_and_names_another_machine() -> None:
 def test_every_question_with_rows_is_compared_and_what_may_be_chance_is_marked() -> None:
     before = results_file.read(RELEASED)
     after = copy.deepcopy(before)
-    for level in after["results"]["levels"]["rows"]:
-        level["ops_per_s"] *= 3
-        level["ops_per_s_each"] = [each * 3 for each in level["ops_per_s_each"]]
+    for row in after["results"]["headline"]:
+        row["ops_per_s"] *= 3
+        row["ops_per_s_each"] = [each * 3 for each in row["ops_per_s_each"]]
     lines = as_text(compare(before, after)).splitlines()
     heads = [line for line in lines if "  now" in line]
     assert [head.split("  ")[0] for head in heads] == [part.title for part in PARTS]
-    tripled = next(line for line in lines if line.startswith("quorate, eventual writes"))
+    tripled = next(line for line in lines if line.startswith("quorate, eventual store write"))
     assert "3.00  " in tripled and "3.00 ~" not in tripled and "1.00" in tripled
     same = next(line for line in lines if line.startswith("quorate, 1, leader"))
     assert "1.00 ~" in same
-    del after["results"]["levels"], before["results"]["sizes"]
+    del after["results"]["headline"], before["results"]["celery"]
     fewer = as_text(compare(before, after))
-    assert "levels  " not in fewer and "sizes  " not in fewer and "growth  " in fewer
+    assert "main operations" not in fewer and "Celery tasks  " not in fewer and "writes  " in fewer
+
+
+def test_the_report_of_a_release_names_the_benchmarks_that_were_removed() -> None:
+    text = as_text(report(results_file.read(RELEASED)))
+    assert "Main operations" in text
+    assert "Not shown, because this release lacks them: agents_calls, agents_delivery" in text
+    assert "Not shown" not in as_text(report(result()))
 
 
 def test_wrong_arguments_end_at_once(capsys: pytest.CaptureFixture[str]) -> None:

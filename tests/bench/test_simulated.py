@@ -10,7 +10,7 @@ import quorate
 from quorate.bench.guard import check as guard
 from quorate.bench.guard.operation_counts import OPERATIONS, SHAPES
 from quorate.bench.simulated.cluster import metered_cluster
-from quorate.bench.simulated.costs import BurstRunner, commands_per_job, commit_wait_ms
+from quorate.bench.simulated.costs import BurstRunner, commit_wait_ms
 from quorate.bench.simulated.loads import Subject, perform, start_agents
 
 
@@ -50,10 +50,6 @@ def test_a_failed_call_fails_the_measurement() -> None:
 
     with metered_cluster(1, [Subject]) as cluster, pytest.raises(RuntimeError, match="no such"):
         cluster.on_hosts(fail)
-
-
-def test_the_commands_of_a_job_are_the_same_in_every_run() -> None:
-    assert commands_per_job(3) == commands_per_job(3) >= 1
 
 
 def test_learners_join_and_apply_every_job() -> None:

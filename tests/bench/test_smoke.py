@@ -14,7 +14,6 @@ import pytest
 
 from quorate.bench import results_file
 from quorate.bench.cases.headline import OURS, ROUNDS
-from quorate.bench.cases.levels import ALONE, CASES
 from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
 from tests.bench.support import ENV, bench, running_below
@@ -46,62 +45,11 @@ def test_a_tiny_run_answers_and_leaves_nothing(tmp_path: Path) -> None:
     assert running_below(data) == []
 
 
-def test_a_tiny_run_of_the_stores_answers_and_leaves_nothing(tmp_path: Path) -> None:
-    data, out = tmp_path / "data", tmp_path / "result.json"
-    data.mkdir()
-    only = [word for name in ("levels", "lag", "repair", "heal") for word in ("--only", name)]
-    done = subprocess.run(
-        bench(*only, "--seconds", "0.1", "--data", str(data), "--json", str(out)),
-        env=ENV,
-        capture_output=True,
-        text=True,
-        timeout=600,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    results = results_file.read(out)["results"]
-    rows = {row["case"]: row for row in results["levels"]["rows"]}
-    assert set(rows) == {case.name for case in CASES} | {alone.name for alone in ALONE}
-    assert [(row["case"], row["error"]) for row in rows.values() if row["errors"]] == []
-    assert all(rows[case.name]["ops_per_s"] > 0 for case in CASES), rows
-    assert results["lag"]["probes"] > 0
-    assert (results["lag"]["errors"], results["lag"]["missed"]) == (0, 0)
-    # the hosts have the same data by then; background maintenance may have helped
-    repair = results["repair"]
-    assert repair["differing"] > 0 and repair["rounds"] > 0 and repair["bytes_sent"] > 0
-    assert results["heal"]["s"]["max"] > 0
-    assert "Levels of consistency" in done.stdout
-    assert list(data.iterdir()) == []
-    assert running_below(data) == []
-
-
-def test_a_tiny_run_of_the_agents_answers_and_leaves_nothing(tmp_path: Path) -> None:
-    data, out = tmp_path / "data", tmp_path / "result.json"
-    data.mkdir()
-    only = [word for name in ("calls", "moves", "runs") for word in ("--only", f"agents_{name}")]
-    done = subprocess.run(
-        bench(*only, "--seconds", "0.1", "--data", str(data), "--json", str(out)),
-        env=ENV,
-        capture_output=True,
-        text=True,
-        timeout=600,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    results = results_file.read(out)["results"]
-    assert len(results["agents_calls"]) == 6
-    assert all(row["ops_per_s"] > 0 and row["errors"] == 0 for row in results["agents_calls"])
-    assert [row["ops_per_s"] > 0 for row in results["agents_runs"]] == [True] * 8
-    assert "quorate: step that writes" in done.stdout
-    assert {row["where"] for row in results["agents_moves"]} == {"store", "memory"}
-    assert all(row["pause_ms"]["max"] > 0 for row in results["agents_moves"])
-    assert list(data.iterdir()) == []
-    assert running_below(data) == []
-
-
 @pytest.mark.skipif(os.environ.get("QUORATE_SOAK") != "1", reason="slow: set QUORATE_SOAK=1")
-def test_a_tiny_run_of_the_main_operations_and_of_waiting_leaves_nothing(tmp_path: Path) -> None:
+def test_a_tiny_run_of_the_main_operations_leaves_nothing(tmp_path: Path) -> None:
     data, out = tmp_path / "data", tmp_path / "result.json"
     data.mkdir()
-    only = ["--only", "headline", "--only", "waiting"]
+    only = ["--only", "headline"]
     done = subprocess.run(
         bench(*only, "--seconds", "0.05", "--data", str(data), "--json", str(out)),
         env=ENV,
@@ -116,7 +64,6 @@ def test_a_tiny_run_of_the_main_operations_and_of_waiting_leaves_nothing(tmp_pat
     )
     assert results["figures"]["job_vs_write"]["value"] > 1
     assert results["figures"]["job_entries"]["value"] >= 1
-    assert set(results["waiting"]) == {"clients", "runs", "leader", "workers"}
     assert list(data.iterdir()) == []
     assert running_below(data) == []
 
@@ -125,7 +72,7 @@ def test_ctrl_c_keeps_what_was_measured_and_stops_every_process(tmp_path: Path) 
     data, out = tmp_path / "data", tmp_path / "result.json"
     data.mkdir()
     with subprocess.Popen(
-        bench("--only", "writes", "--only", "idle", "--data", str(data), "--json", str(out)),
+        bench("--only", "writes", "--only", "failover", "--data", str(data), "--json", str(out)),
         env=ENV,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

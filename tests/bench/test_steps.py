@@ -1,17 +1,19 @@
-"""Steps of runs: how they are counted and shown, and a DBOS that is not there."""
+"""Steps of runs: how they are counted, and a DBOS that is not there."""
 
 from __future__ import annotations
 
 import asyncio
 import dataclasses
-from typing import Any
+import shutil
+from pathlib import Path
 
 import pytest
 
 from quorate.bench.__main__ import main
+from quorate.bench.cases import QUESTIONS
+from quorate.bench.cases.context import Context
 from quorate.bench.load.durable_runs import whole_runs
-from quorate.bench.report.sections import _steps
-from quorate.bench.systems import dbos
+from quorate.bench.systems import dbos, postgres
 
 pytestmark = pytest.mark.processes
 
@@ -28,17 +30,17 @@ def test_the_window_ends_with_the_last_run() -> None:
     assert load.latency.percentile(50) == pytest.approx(100e6, rel=0.01)
 
 
-def test_a_step_stands_beside_a_write_if_that_was_measured() -> None:
-    write: dict[str, Any] = {"system": "quorate", "case": "strong write, one caller", "p50_us": 2e3}
-    step: dict[str, Any] = {"system": "dbos-sqlite", "case": "step, one caller", "p50_us": 5e3}
-    assert next(_steps([step, write])).rows[1] == ("dbos-sqlite: step", "5.00", "2.50", *"----")
-    assert next(_steps([step])).rows == [("dbos-sqlite: step", "5.00", *"-----")]
-
-
-@pytest.mark.parametrize(("question", "named"), [("agents_runs", True), ("agents_calls", False)])
+@pytest.mark.parametrize(("question", "named"), [("realistic", True), ("agents_failover", False)])
 def test_a_missing_dbos_is_named_where_it_would_be_asked(
     question: str, named: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(dbos.Dbos, "peer", dataclasses.replace(dbos.Dbos.peer, pythons=("3.0",)))
-    assert main(["run", "--only", question, "--systems", "dbos-sqlite", "--seconds", "0.01"]) == 0
-    assert ("dbos-sqlite: skipped: dbos needs Python" in capsys.readouterr().out) == named
+    async def ask(context: Context) -> None:
+        pass
+
+    kind = dbos.DbosPostgres
+    monkeypatch.setitem(QUESTIONS, question, ask)
+    monkeypatch.setattr(shutil, "which", lambda name: name if name == "cc" else None)
+    monkeypatch.setattr(postgres, "postgres_folder", Path)
+    monkeypatch.setattr(kind, "peer", dataclasses.replace(kind.peer, pythons=("3.0",)))
+    assert main(["run", "--only", question, "--systems", "dbos-postgres", "--seconds", "0.01"]) == 0
+    assert ("dbos-postgres: skipped: dbos needs Python" in capsys.readouterr().out) == named

@@ -5,15 +5,13 @@ responses.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
 from quorate.bench.load import open_loop as paced_module
-from quorate.bench.load.nonyielding_calls import BURST_CALLS, bursts, cost_ns
-from quorate.bench.load.open_loop import IN_FLIGHT_MAX_OPS, paced, paced_in_a_row
+from quorate.bench.load.nonyielding_calls import BURST_CALLS, bursts
+from quorate.bench.load.open_loop import IN_FLIGHT_MAX_OPS, paced
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
@@ -69,13 +67,6 @@ async def test_a_failing_call_is_an_error_and_no_operation() -> None:
     clock = ticking(MS)
     load = await bursts(call, range(8), warmup_s=0.0, seconds=0.02, clock_ns=lambda: next(clock))
     assert (load.ops, load.errors > 0, load.error) == (0, True, "ValueError: no 0")
-
-
-def test_the_generators_own_cost_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In its own time: on a busy machine it may not run for longer than it measures."""
-    own_ns = ticking(MS // 10)
-    monkeypatch.setattr(time, "thread_time_ns", lambda: next(own_ns))
-    assert 3000 < asyncio.run(cost_ns(0.02)) < 3300  # two readings for each burst
 
 
 async def test_a_pace_is_kept_though_the_operations_are_slow() -> None:
@@ -147,12 +138,11 @@ async def test_calls_that_cannot_begin_count_as_missed(monkeypatch: pytest.Monke
     assert done.load.error.startswith("TimeoutError: not answered")
 
 
-@pytest.mark.parametrize("generate", [paced, paced_in_a_row])
-async def test_latency_includes_the_wait_for_a_stall(generate: Any) -> None:
+async def test_latency_includes_the_wait_for_a_stall() -> None:
     """A closed loop would have one slow sample; here all that was due meanwhile is slow."""
 
     time = Time()
-    done = await generate(
+    done = await paced(
         time.stall,
         per_s=1000,
         warmup_s=0.0,
@@ -164,16 +154,3 @@ async def test_latency_includes_the_wait_for_a_stall(generate: Any) -> None:
     assert done.load.latency.max_ns >= 500 * MS
     assert done.load.latency.percentile(75) >= 200 * MS
     assert done.load.latency.percentile(45) <= 2 * MS
-
-
-async def test_a_rate_beyond_what_is_possible_is_missed_and_not_thinned_out() -> None:
-    clock = ticking(MS)
-
-    async def operation(n: int) -> None:
-        return None
-
-    done = await paced_in_a_row(
-        operation, per_s=10_000, warmup_s=0.1, seconds=0.4, clock_ns=lambda: next(clock)
-    )
-    assert done.load.ops + done.missed == 4000
-    assert done.missed > 3000
