@@ -157,7 +157,7 @@ class Mailbox:
 
     def __init__(self, owner: MailboxOwner) -> None:
         self._owner = owner
-        self.queue = EMPTY
+        self.queue: deque[Message] = EMPTY
         self.capacity = owner.cls.cls.mailbox_messages_max
         self.parked: dict[Message, QuorateError] = {}
         """The messages that wait for other code, with the error for each if that comes too late.
@@ -200,7 +200,7 @@ class Mailbox:
         if may_wait and deadline_of(message) < math.inf:
             self._plan_notice(message, message.came_at)
         if self.queue is EMPTY:
-            self.queue = deque[Message]()
+            self.queue = deque()
         has_priority = message.options is not None and "priority" in message.options
         if has_priority and not isinstance(self.queue, PriorityMailbox):
             self.queue = PriorityMailbox(self.queue)  # until the mailbox is next empty

@@ -150,6 +150,7 @@ async def _handle_messages(activation: Activation) -> None:
     while activation.status not in OVER:  # a turn may have swallowed the cancellation
         if not mailbox.queue or activation.move is not NO_MOVE or not activation.holds:
             mailbox.on_idle()
+            message = None  # or an idle agent would keep its last message and the arguments alive
             activation.wake_up = host.context.loop.create_future()
             await activation.wake_up
             activation.wake_up = None

@@ -1,6 +1,7 @@
 """Agent state is strong unless the program says otherwise, and allows as much as eventual state."""
 
 import asyncio
+import sys
 import weakref
 from contextlib import asynccontextmanager, suppress
 
@@ -18,6 +19,7 @@ from tests.async_tests import run_test
 from tests.hosts.runs.hosts import one_on_b, pause
 
 receipts = []
+noted = []
 
 
 class Tally(quorate.Agent):
@@ -50,6 +52,9 @@ class Tally(quorate.Agent):
     async def fill(self, keys, size_bytes):
         for key in range(keys):
             await self.state.put(str(key), bytes(size_bytes))
+
+    async def note(self, data):
+        noted.append(data)
 
     async def read(self, after):
         log = self.state.events("log")
@@ -225,6 +230,14 @@ async def test_strong_updates_share_syncs_and_never_wait_for_the_timer(monkeypat
         for _ in range(60):
             await tally.add("counter")
         assert 0 < log.group - first_group <= 20 and now() - began < 10
+
+
+async def test_an_idle_agent_does_not_keep_its_last_arguments():
+    async with on_a_follower() as (_, _, tally, _):
+        await tally.note([1, 2, 3])
+        await pause(0.1)
+        data = noted.pop()
+        assert sys.getrefcount(data) == 2  # the variable and the argument of this call
 
 
 async def test_a_proxy_is_freed_without_the_garbage_collector():
