@@ -129,11 +129,9 @@ class StrongPlane:
 
         Every weaker read and update asks this, so the missing records are remembered.
         """
-        if not self.has_any(store):
-            return ABSENT
         if self._group.machine.revision != self._checked_revision:
             self.on_applied()
-        if key in self._absent.get(store, ()):
+        if key in self._absent.get(store, ()) or not self.has_any(store):
             return ABSENT
         if row := self._group.machine.kv_get_or_tombstone(key, STORE_PREFIX + store):
             return StrongRecord(*read_stamped(row.value), row.version)

@@ -61,7 +61,7 @@ class RegisterState:
     @property
     def stamp(self) -> int:
         """The highest stamp of a present entry."""
-        return max((entry.stamp for entry in self.entries), default=0)
+        return winner.stamp if (winner := self.winner) else 0
 
     @property
     def winner(self) -> RegisterEntry | None:
@@ -193,8 +193,8 @@ class CrdtState:
         notification = stamp > self.stamp
         if notification:
             self.stamp = stamp
-        if deps and joined(deps, self.deps) is not self.deps:
-            self.deps = joined(self.deps, deps)
+        if deps and (both := joined(deps, self.deps)) is not self.deps:
+            self.deps = both
             notification = True
         return notification
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, Unpack, overload
 
 from quorate.consistency.cache.cache import Cache
@@ -95,8 +95,7 @@ class AgentState(PublicApi, TypedKeys):
         self._committer = Committer(progress, resolver, pause)
         self._results: StoredResults | None = None
         self._reads = StateReads(progress, resolver, parts.reads)
-        self._listing = StateListing(progress, parts.listing, self._reads)
-        self._logs = AgentLogs(progress, resolver, self._reads, Turns(self._writing, self._mine))
+        self._listing = parts.listing
         self._consistency = consistency
         self._cache = cache
         self._on_closed = on_closed
@@ -281,7 +280,8 @@ class AgentState(PublicApi, TypedKeys):
         full = self._keys.full(key)
         buffer = self._writing(key)
         level = self._level()
-        if level == "strong" and not (self.is_strong and default_level(options) == "strong"):
+        is_weak_call = options and default_level(options) == "eventual"
+        if level == "strong" and (is_weak_call or not self.is_strong):
             level = "crdt"
         requested = parse_write(options, level, key, crdt=True)
         if (earlier := buffer.earlier) is not None:
@@ -424,7 +424,8 @@ class AgentState(PublicApi, TypedKeys):
             UsageError: An argument is invalid.
             Unavailable: The keys could not be read in time.
         """
-        keys = partial(self._listing.keys, is_strong=self._level() == "strong")
+        listing = StateListing(self._progress, self._listing, self._reads)
+        keys = partial(listing.keys, is_strong=self._level() == "strong")
         until = self._plane.until
         return paged(
             lambda at, size: keys(prefix, at, size, self._mine(), until(timeout)),
@@ -592,6 +593,11 @@ class AgentState(PublicApi, TypedKeys):
         }
 
     # --- internals --------------------------------------------------------------------------------
+
+    @cached_property
+    def _logs(self) -> AgentLogs:
+        turns = Turns(self._writing, self._mine)
+        return AgentLogs(self._progress, self._resolver, self._reads, turns)
 
     def _mine(self) -> TurnBuffer | None:
         """Return the write buffer of this agent's current turn, if any."""

@@ -8,7 +8,6 @@ marker comes last.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.consistency import crdt as crdts
@@ -73,14 +72,14 @@ def local_part(core: Keyspace, buffer: TurnBuffer, mark: TurnMark, *, again: boo
 
 def check_keys(core: Keyspace, part: LocalPart, turn_key: str) -> None:
     """Raise if a key would refuse its update: `UsageError`, `WrongType`, `ClockAhead`."""
-    prepare = partial(core.plane.replica.writer.prepare, core.name)
+    prepare, name = core.plane.replica.writer.prepare, core.name
     for key, _ in part.puts:
-        prepare(key, REGISTER, core.floor(key))
+        prepare(name, key, REGISTER, core.floor(key))
     for key, kind, _ in part.operations:
-        prepare(key, kind, core.floor(key))
+        prepare(name, key, kind, core.floor(key))
     for key, delta, stamp in part.deltas:
-        prepare(key, delta.kind, max(stamp, core.floor(key)))
-    prepare(turn_key, REGISTER, 0)
+        prepare(name, key, delta.kind, max(stamp, core.floor(key)))
+    prepare(name, turn_key, REGISTER, 0)
 
 
 def apply(core: Keyspace, part: LocalPart, turn_key: str, deps: dict[int, int] | None) -> Update:

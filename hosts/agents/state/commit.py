@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -61,18 +61,17 @@ SHARED_BYTES_MAX: Final = 256 * 1024
 class Committer:
     """Commits the turns of one activation. Tests inject faults with `on_step(step)`."""
 
-    __slots__ = ("_core", "_pause", "_plane", "_progress", "_resolver", "is_sending", "on_step")
-
     def __init__(self, progress: Progress, resolver: CommitResolver, pause: BackupBarrier) -> None:
         self._progress = progress
         self._resolver = resolver
         self._pause = pause
         self._plane = progress.plane
         self._core = progress.keyspace
-        self.on_step: Callable[[str], None] = lambda step: None
-        """Called with "asked", "strong", "local" and "held" (on disk) as a commit proceeds."""
         self.is_sending = False
         """Whether a strong commit is in flight."""
+
+    def on_step(self, step: str) -> None:
+        """Called with "asked", "strong", "local" and "held" (on disk) as a commit proceeds."""
 
     def begin(self) -> TurnBuffer:
         """Create the buffer for a turn's first write."""
@@ -166,36 +165,28 @@ class Committer:
         if is_strong:
             # A backup must not fall between the strong and the local part of a turn.
             await self._pause.enter(until)
+        local = committed = update = None
         try:
-            committed, update = await self._write(buffer, used, marks, until)
+            if has_local:
+                mark = progress.next_mark(used.local)
+                local = apply.local_part(self._core, buffer, mark, again=is_strong)
+            if is_strong:
+                if local is not None:  # after the strong part, it is too late to refuse
+                    apply.check_keys(self._core, local, progress.turn_key())
+                self.on_step("asked")
+                committed = await self._commit_strong(buffer, local, marks, until)
+                buffer.has_effect = True
+                progress.usage.local, progress.usage.strong = used.local, used.strong
+                progress.usage.wrote(used.sizes)
+                self.on_step("strong")
+            if local is not None:
+                update = await self._apply_local(buffer, local, committed, until)
         finally:
             if is_strong:
                 self._pause.leave()
-        replicas = await self._wait_durable(buffer, update, until)
+        replicas = plane.me if update is None else await self._wait_durable(buffer, update, until)
         self.on_step("held")
         return self._fill_receipt(buffer, committed, update, replicas)
-
-    async def _write(
-        self, buffer: TurnBuffer, used: quota.StateUsage, marks: Sequence[Mark], until: float
-    ) -> tuple[CommitResult | None, Update | None]:
-        """Write the strong part and then the local part. Either may be empty."""
-        progress, is_strong = self._progress, buffer.has_strong or bool(marks)
-        local = committed = update = None
-        if buffer.has_local:
-            mark = progress.next_mark(used.local)
-            local = apply.local_part(self._core, buffer, mark, again=is_strong)
-        if is_strong:
-            if local is not None:  # once the strong part has committed, it is too late to refuse
-                apply.check_keys(self._core, local, progress.turn_key())
-            self.on_step("asked")
-            committed = await self._commit_strong(buffer, local, marks, until)
-            buffer.has_effect = True
-            progress.usage.local, progress.usage.strong = used.local, used.strong
-            progress.usage.wrote(used.sizes)
-            self.on_step("strong")
-        if local is not None:
-            update = await self._apply_local(buffer, local, committed, until)
-        return committed, update
 
     # --- preconditions ----------------------------------------------------------------------------
 
@@ -256,7 +247,8 @@ class Committer:
         if local is not None:
             stamps = {key: stamp for _, key, _, stamp in writes}
             redo = await plan_redo(progress, local, stamps, until)
-            writes += ([NAMESPACE, key, data, self._stamp()] for key, data in redo.writes)
+            for key, data in redo.writes:
+                writes.append([NAMESPACE, key, data, self._stamp()])
         # Messages come last in a commit.
         for ns, key, value in sorted(buffer.rows, key=lambda row: row[0] == AGENT_MESSAGES):
             writes.append([ns, key, value, 0])
@@ -352,11 +344,9 @@ class Committer:
     # --- disks ------------------------------------------------------------------------------------
 
     async def _wait_durable(
-        self, buffer: TurnBuffer, update: Update | None, until: float
+        self, buffer: TurnBuffer, update: Update, until: float
     ) -> tuple[str, ...]:
         plane = self._plane
-        if update is None:
-            return plane.me
         if buffer.wait_for > 1:
             keys = self._progress.keys
             what = f"agent {keys.agent!r}"

@@ -9,7 +9,7 @@ reached, a full record is closed and the entries continue in `~redo.1`, `~redo.2
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.replica.states import BESIDE_LOGS
@@ -77,6 +77,10 @@ class EncodedDelta(NamedTuple):
     stamp: int
 
 
+StoredRedo = tuple[tuple[int, int], bytes]
+"""The `place` and the encoding of a `Redo`. The garbage collector skips such plain tuples."""
+
+
 class Redo(NamedTuple):
     """The local updates of one turn."""
 
@@ -94,15 +98,13 @@ class Redo(NamedTuple):
         """Estimate the stored size."""
         return 64 + sum(len(key) + len(value or b"") + 8 for key, value in self.puts)
 
+    def stored(self) -> StoredRedo:
+        """Encode the entry, once for all the records that will hold it."""
+        return self.mark.place, codec.dumps(self[:] if self.floors else self[:-1])
 
-def encode_redo(entries: list[Redo]) -> bytes:
-    return codec.dumps(
-        [
-            [list(e.mark), e.host, [list(p) for p in e.puts], [list(d) for d in e.deltas]]
-            + ([list(e.floors)] if e.floors else [])
-            for e in entries
-        ]
-    )
+
+def encode_redo(entries: Iterable[StoredRedo]) -> bytes:
+    return codec.list_of([data for _, data in entries])
 
 
 def decode_redo(data: bytes | None, what: str) -> list[Redo]:

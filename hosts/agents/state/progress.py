@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from quorate.consistency.replica.local_writes import Update
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace
+from quorate.consistency.store.rpc import NO_PAST
 from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.core.errors import Unavailable
@@ -27,6 +28,7 @@ from quorate.hosts.agents.state.marker_scan import MarkerScan
 from quorate.hosts.agents.state.markers import (
     NO_TURN,
     Redo,
+    StoredRedo,
     TurnMark,
     actor_of,
     decode_redo,
@@ -49,6 +51,9 @@ class ClosedRedo(NamedTuple):
     """The bytes of each record."""
     seq: int | None = None
     """A local update that follows all their entries, or None until one has been chosen."""
+
+
+NO_CLOSED_REDO: Final = ClosedRedo()
 
 
 class DeletedValue(NamedTuple):
@@ -97,9 +102,9 @@ class Progress:
     """Whether the local part of a committed turn is not in the replica yet."""
 
     # Redo records
-    open_redo: list[Redo] = field(default_factory=list[Redo])
+    open_redo: tuple[StoredRedo, ...] = ()
     """The entries of the last redo record."""
-    closed_redo: ClosedRedo = field(default_factory=ClosedRedo)
+    closed_redo: ClosedRedo = NO_CLOSED_REDO
     redo_seqs: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
     """(epoch, number) of a turn -> this host's update that contained its local part."""
 
@@ -108,8 +113,10 @@ class Progress:
     """The replica that made the agent's last local update, or 0 if there is none."""
     _last_seq: int = 0
     """The number of that update."""
-    seen: Past = field(default_factory=lambda: Past({}))
-    """The other updates that it has seen, and the index of its last strong commit."""
+    _seen: Past = NO_PAST
+    """The other updates that it has seen."""
+    _committed_index: int = 0
+    """The log index of its last strong commit."""
 
     # The owners, if this host is not one of them
     preferred_owner: str = ""
@@ -164,15 +171,15 @@ class Progress:
         It needs this host's, another owner's, and as many reachable ones as make a majority. 0
         stands for an update that came from another owner's disk before this activation.
         """
-        plane = self.plane
-        if plane.replica.durable < seq:
-            return True
-        if not seq or (owners := self.keyspace.homes(self.keys.turns)) == plane.me:
+        plane, replica = self.plane, self.plane.replica
+        if not seq or replica.durable < seq:
+            return bool(seq)
+        copies = len(replica.holders(self.keyspace.name, self.keys.turns, seq)) - 1
+        if copies >= max(1, (len(replica.others()) + 1) // 2):
             return False
-        holders = set(plane.replica.holders(self.keyspace.name, self.keys.turns, seq))
+        owners = self.keyspace.homes(self.keys.turns)
         reachable = sum(host != plane.host_id and plane.context.is_up(host) for host in owners)
-        needed = min(reachable, (len(plane.replica.others()) + 1) // 2)
-        return len(holders - {plane.host_id}) < max(1, needed)
+        return owners != plane.me and copies < max(1, reachable)
 
     def prefer_owner(self, host: str) -> None:
         """Record that an owner was up to date."""
@@ -188,13 +195,12 @@ class Progress:
 
     # --- the next turn ----------------------------------------------------------------------------
 
-    def turn_key(self) -> str:
-        """Return the key of this epoch's turn marker."""
-        epoch, key = self._cached_turn_key
-        if epoch != self.holder.epoch:
-            key = self.keys.turn(self.holder.epoch)
-            self._cached_turn_key = (self.holder.epoch, key)
-        return key
+    def turn_key(self, epoch: int = 0) -> str:
+        """Return the key of the turn marker of an epoch, by default the current one."""
+        epoch = epoch or self.holder.epoch
+        if self._cached_turn_key[0] != epoch:
+            self._cached_turn_key = (epoch, self.keys.turn(epoch))
+        return self._cached_turn_key[1]
 
     def next_mark(self, used_bytes: int) -> TurnMark:
         """Return the marker for the turn that is being committed."""
@@ -217,14 +223,14 @@ class Progress:
 
     def admit(self, part: LocalPart) -> None:
         """Raise if the replica would refuse any update of a turn, or else reserve their batch."""
-        apply.check_keys(self.keyspace, part, self.keys.turn(part.mark.epoch))
+        apply.check_keys(self.keyspace, part, self.turn_key(part.mark.epoch))
         self.plane.replica.admit(part.updates, part.size_bytes)
 
     def apply(self, part: LocalPart, deps: dict[int, int] | None) -> Update:
         """Apply a turn's local part. Call `admit` first, without yielding in between."""
         self.is_writing = True
         try:
-            update = apply.apply(self.keyspace, part, self.keys.turn(part.mark.epoch), deps)
+            update = apply.apply(self.keyspace, part, self.turn_key(part.mark.epoch), deps)
             self.applied(part.mark, update)
         finally:
             self.is_writing = False
@@ -276,22 +282,23 @@ class Progress:
         """Read all redo records from this host's copy of the group. Raises `CorruptStorage`."""
         entries: list[Redo] = []
         sizes: list[int] = []
-        self.open_redo = []
+        last: list[Redo] = []
         while (data := self.keyspace.record(self.keys.redo_record(len(sizes))).value) is not None:
-            self.open_redo = decode_redo(data, f"agent {self.keys.agent!r}")
-            entries += self.open_redo
+            last = decode_redo(data, f"agent {self.keys.agent!r}")
+            entries += last
             sizes.append(len(data))
+        self.open_redo = tuple(entry.stored() for entry in last)
         self.closed_redo = ClosedRedo(tuple(sizes[:-1]))
         return entries
 
-    def kept_redo(self) -> list[Redo]:
+    def kept_redo(self) -> tuple[StoredRedo, ...]:
         """Return the last record's entries from the first one that too few disks have."""
-        for at, redo in enumerate(self.open_redo):
-            if self.is_only_here(self.redo_seqs.get(redo.mark.place, 0)):
+        for at, (place, _) in enumerate(self.open_redo):
+            if self.is_only_here(self.redo_seqs.get(place, 0)):
                 return self.open_redo[at:]
-        return []
+        return ()
 
-    def on_redo_stored(self, entries: list[Redo], closed: ClosedRedo) -> None:
+    def on_redo_stored(self, entries: tuple[StoredRedo, ...], closed: ClosedRedo) -> None:
         """Record the redo records that a strong commit has left."""
         self.open_redo = entries
         self.closed_redo = closed
@@ -315,11 +322,10 @@ class Progress:
     @property
     def past(self) -> Past:
         """The updates that the agent wrote and saw. A host that has them has its whole state."""
-        if not self.last_actor:
-            return self.seen
-        vector = dict(self.seen.vector)
-        vector[self.last_actor] = max(self._last_seq, vector.get(self.last_actor, 0))
-        return self.seen._replace(vector=vector)
+        vector = dict(self._seen.vector)
+        if self.last_actor:
+            vector[self.last_actor] = max(self._last_seq, vector.get(self.last_actor, 0))
+        return Past(vector, max(self._seen.strong, self._committed_index), self._seen.stamp)
 
     @property
     def past_elsewhere(self) -> Past:
@@ -333,19 +339,19 @@ class Progress:
     def wrote(self, actor: int, seq: int) -> None:
         """Record the agent's latest local update."""
         if self.last_actor not in (0, actor):
-            self.seen = self.past  # keep the last update of the other replica
+            self._seen = self.past  # keep the last update of the other replica
         self.last_actor = actor
         self._last_seq = seq
 
     def committed(self, index: int) -> None:
         """Record the agent's latest strong commit."""
         self.strong_views = {}
-        self.seen = Past(self.seen.vector, max(index, self.seen.strong), self.seen.stamp)
+        self._committed_index = max(index, self._committed_index)
 
     def saw(self, past: Past) -> None:
         """Add `past` to the updates that the agent has seen."""
-        seen = self.seen
+        seen = self._seen
         vector = dict(seen.vector)
         for actor, seq in past.vector.items():
             vector[actor] = max(seq, vector.get(actor, 0))
-        self.seen = Past(vector, max(seen.strong, past.strong), max(seen.stamp, past.stamp))
+        self._seen = Past(vector, max(seen.strong, past.strong), max(seen.stamp, past.stamp))

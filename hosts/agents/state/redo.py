@@ -16,7 +16,7 @@ from quorate.hosts.agents.state.markers import (
     REDO_BYTES_MAX,
     REDO_CLOSED_BYTES_MAX,
     REDO_ENTRIES_MAX,
-    Redo,
+    StoredRedo,
     encode_redo,
 )
 from quorate.hosts.agents.state.progress import ClosedRedo, Progress
@@ -29,7 +29,7 @@ class RedoPlan(NamedTuple):
     """The writes for one commit, and the state of the records once it has succeeded."""
 
     writes: Sequence[tuple[str, bytes | None]]
-    entries: list[Redo]
+    entries: tuple[StoredRedo, ...]
     closed: ClosedRedo
 
 
@@ -54,7 +54,7 @@ async def plan_redo(
     plane, keys = progress.plane, progress.keys
     floor = progress.keyspace.floor
     floors = [max(stamps.get(key, 0), floor(key) + (key in stamps)) for key, _ in local.puts]
-    entry = as_redo(local, plane.host_id, keys.prefix, floors)
+    entry = as_redo(local, plane.host_id, keys.prefix, floors).stored()
     while (plan := _plan(progress, entry)) is None:
         if not plane.left(until):
             raise Overloaded(
@@ -68,10 +68,10 @@ async def plan_redo(
     return plan
 
 
-def _plan(progress: Progress, entry: Redo) -> RedoPlan | None:
+def _plan(progress: Progress, entry: StoredRedo) -> RedoPlan | None:
     key_of, (sizes, seq) = progress.keys.redo_record, progress.closed_redo
     last = len(sizes)
-    entries = [*progress.kept_redo(), entry]
+    entries = (*progress.kept_redo(), entry)
     data = encode_redo(entries)
     if len(data) > VALUE_BYTES_MAX and len(encode_redo([entry])) > VALUE_BYTES_MAX:
         raise LimitExceeded(
@@ -91,7 +91,7 @@ def _plan(progress: Progress, entry: Redo) -> RedoPlan | None:
     if not _may_close(progress) or sum(sizes) > REDO_CLOSED_BYTES_MAX:
         return None
     closed = ClosedRedo(sizes, progress.last_own_seq)
-    return RedoPlan([(key_of(last + 1), encode_redo([entry]))], [entry], closed)
+    return RedoPlan([(key_of(last + 1), encode_redo([entry]))], (entry,), closed)
 
 
 def _may_close(progress: Progress) -> bool:

@@ -43,8 +43,6 @@ def state_after_a_failover():
 @pytest.mark.parametrize("has_bug", [False, True])
 def test_a_replayed_turn_keeps_its_place_among_strong_writes(has_bug, monkeypatch):
     if has_bug:
-        encode = redo.encode_redo
-        monkeypatch.setattr(
-            redo, "encode_redo", lambda rows: encode([row._replace(floors=()) for row in rows])
-        )
+        as_redo = redo.as_redo
+        monkeypatch.setattr(redo, "as_redo", lambda *args: as_redo(*args)._replace(floors=()))
     assert state_after_a_failover() == ["plain", "plain", None if has_bug else LATER]

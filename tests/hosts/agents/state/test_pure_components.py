@@ -71,11 +71,18 @@ def test_a_mark_is_read_back_and_anything_else_is_no_turn() -> None:
     assert turn_mark(codec.dumps([1, 2, 3, 4, 5, "of a later version"])).place == (1, 2)
 
 
+@pytest.mark.parametrize("floors", [[], [7]])
+def test_a_redo_record_keeps_its_format(floors: list[int]) -> None:
+    redo = Redo(TurnMark(1, 2), "a", [Put("k", b"v")], [EncodedDelta("c", [2, 3], 9)], floors)
+    row = [[1, 2, 0, 0, 0], "a", [["k", b"v"]], [["c", [2, 3], 9]], *filter(None, [floors])]
+    assert encode_redo([redo.stored()] * 2) == codec.dumps([row, row])
+
+
 def test_a_redo_record_is_read_back_or_refused() -> None:
     delta = crdts.new("or_set").operate("add", ["x"], 5, 1, 1)
     redo = Redo(TurnMark(1, 2), "a", [Put("k", b"\1"), Put("gone", None)], [])
     redo = redo._replace(deltas=[EncodedDelta("s", delta.wire(), 9)])
-    assert decode_redo(encode_redo([redo, redo]), "x") == [redo, redo]
+    assert decode_redo(encode_redo([redo.stored()] * 2), "x") == [redo, redo]
     assert decode_redo(None, "x") == []
     for wrong in (b"\xff", codec.dumps(7), codec.dumps([[1]]), codec.dumps([[[1], "a", 3, 4]])):
         with pytest.raises(CorruptStorage):

@@ -63,7 +63,7 @@ def test_turns_go_on_and_survive_the_loss_of_the_last_owner() -> None:
 
 def test_injected_bug_closed_records_are_not_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
     real = Progress.read_redo
-    monkeypatch.setattr(Progress, "read_redo", lambda self: real(self) and self.open_redo)
+    monkeypatch.setattr(Progress, "read_redo", lambda self: real(self)[-len(self.open_redo) :])
     with pytest.raises(AssertionError, match="turns were lost"):
         run_scenario(survives_the_last_owner())
 
