@@ -16,7 +16,7 @@ from collections.abc import (
     Iterable,
     Sequence,
 )
-from typing import Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
 
@@ -125,25 +125,19 @@ def too_long(method: str, loop: str = "`async for`") -> LimitExceeded:
     )
 
 
-class WholeListing(Page[T]):
-    """Collects the pages of a listing, within `PAGE_BYTES_MAX`."""
-
-    def __init__(self, method: str, after: str, shown: Callable[[T], object] | None = None) -> None:
-        super().__init__((), after)
-        self._method = method
-        self._shown = shown
-        self._budget = PageBudget(ALL_ROWS)
-
-    def add(self, page: Page[T]) -> None:
-        """Append the next page. Raises `LimitExceeded`."""
-        if not all(map(self._budget.take, map(self._shown, page) if self._shown else page)):
-            raise too_long(self._method)
-        self.extend(page)
-        self.after = page.after
-        self.cursor = self.cursor or page.cursor
-
-    def page(self) -> Page[T]:
-        return Page(self, None, self.cursor)
+def append_page(
+    whole: Page[T],
+    page: Page[T],
+    budget: PageBudget,
+    method: str,
+    shown: Callable[[T], object] | None = None,
+) -> None:
+    """Append the next page to a complete listing. Raises `LimitExceeded` beyond the budget."""
+    if not all(map(budget.take, map(shown, page) if shown else page)):
+        raise too_long(method)
+    whole.extend(page)
+    whole.after = page.after
+    whole.cursor = whole.cursor or page.cursor
 
 
 class Pages(Coroutine[Any, Any, Page[T]]):
@@ -185,10 +179,12 @@ class Pages(Coroutine[Any, Any, Page[T]]):
                 if page.after is not None:
                     raise too_long(self._method)
                 return page
-        whole = WholeListing(self._method, self._after, self._shown)
+        whole: Page[T] = Page((), self._after)
+        budget = PageBudget(ALL_ROWS)
         while whole.after is not None:
-            whole.add(await self._read(whole.after, PAGE_ROWS))
-        return whole.page()
+            page = await self._read(whole.after, PAGE_ROWS)
+            append_page(whole, page, budget, self._method, self._shown)
+        return whole
 
     def __await__(self) -> Generator[Any, None, Page[T]]:
         return self._first.__await__()
@@ -215,6 +211,16 @@ class Pages(Coroutine[Any, Any, Page[T]]):
                 return
             page = await self._read(page.after, size)
 
+    def _refuse(self, *_: object) -> NoReturn:
+        self.close()
+        raise UsageError(f"{self._method}() must fetch its rows: `await` it, or use `async for`")
+
+    if not TYPE_CHECKING:  # a type checker reports these mistakes itself
+        __iter__ = __getitem__ = __len__ = _refuse
+
+    def __bool__(self) -> bool:
+        return True  # asyncio tests its truth value
+
 
 def paged(
     read: Callable[[str, int], Awaitable[Sequence[T]]],
@@ -235,21 +241,3 @@ def paged(
 def following(rows: Sequence[T], limit: int, key: Callable[[T], str]) -> str | None:
     """Return the `after` of the next page. A full page is assumed to have a successor."""
     return key(rows[-1]) if len(rows) >= limit else None
-
-
-class LocalPages(Page[T]):
-    """A `Page` read from this host's memory, which may be stale.
-
-    Awaiting it or using `async for` works as for `Pages`, and first catches up with every change
-    acknowledged on any host.
-    """
-
-    def __init__(self, page: Page[T], current: Callable[[], Pages[T]]) -> None:
-        super().__init__(page, page.after, page.cursor)
-        self._current = current
-
-    def __await__(self) -> Generator[Any, None, Page[T]]:
-        return self._current().__await__()
-
-    def __aiter__(self) -> AsyncIterator[T]:
-        return aiter(self._current())

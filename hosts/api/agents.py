@@ -21,6 +21,7 @@ from typing import (
 )
 
 from quorate.core.calls.background_calls import resends_refusals, wait_for_earlier_turns
+from quorate.core.calls.local_pages import LocalPages
 from quorate.core.calls.pagination import Page, check_limit, cut, following
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import OutcomeTracker, Retry
@@ -63,7 +64,6 @@ from quorate.hosts.api.stored_starts import encode_start
 from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
-from quorate.hosts.runs.sliced_pages import local_pages
 from quorate.hosts.topics.topic import Topic
 from quorate.hosts.topics.topics import Topics
 
@@ -1042,7 +1042,7 @@ class Agents(PublicApi):
 
         is_all = wanted.is_empty
         current = scan if is_all else partial(listing.fill, scan)
-        return local_pages(read, catch_up, current, after, limit, "agents.list", is_snapshot=is_all)
+        return LocalPages(read, catch_up, current, after, limit, "agents.list", is_snapshot=is_all)
 
     def _info(self, record: AgentRecord) -> AgentInfo:
         place = self._directory.location(record)

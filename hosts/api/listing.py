@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final, NamedTuple, cast
 
-from quorate.core.calls.pagination import LocalPages, Page, ReadPage, cut
+from quorate.core.calls.local_pages import LocalPages
+from quorate.core.calls.pagination import Page, ReadPage, cut
 from quorate.core.errors import UsageError
 from quorate.core.machine.agents import agent_rows
 from quorate.hosts.agents.model.former_names import former_kinds_of, kind_of

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Unpack, cast
 
 from quorate.core.calls.background_calls import resends_refusals
-from quorate.core.calls.pagination import Page
+from quorate.core.calls.pagination import Page, Pages
 from quorate.core.calls.retry import Retry
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.watch import Watch, first_revision
@@ -32,7 +32,7 @@ from quorate.hosts.api.listing import AgentInfo, AgentPages, fill, filter_of
 from quorate.hosts.api.start_plans import START_S, Blueprint
 from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.consumer_groups import RemoteGroups
-from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
+from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.start_options import StartOptions
 from quorate.hosts.client.topics import RemoteTopic
@@ -182,7 +182,7 @@ class RemoteAgents(Agents):
             page = await link.read("agents.list", link.timeout_s, pattern, prefix, size, after)
             return Page(*page)
 
-        pages = RequestedPages(read, after, limit, "agents.list", is_snapshot=wanted.is_empty)
+        pages = Pages(read, after, limit, "agents.list", is_snapshot=wanted.is_empty)
         return cast(AgentPages, pages)
 
     def topic(self, name: str, *, type: Any = None, **options: Any) -> RemoteTopic:

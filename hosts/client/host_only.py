@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NoReturn, TypeVar
 
-from quorate.core.calls.pagination import Pages
 from quorate.core.errors import UsageError
 
 T = TypeVar("T")
@@ -48,16 +47,3 @@ def refuses_the_rest(facade: str, *inherited: str) -> Callable[[type[T]], type[T
         return cls
 
     return complete
-
-
-class RequestedPages(Pages[T]):
-    """A listing that must be awaited, whereas a host could iterate over it in memory."""
-
-    def _refuse(self, *_: object) -> NoReturn:
-        self.close()
-        raise UsageError("a client must fetch this list: `await` it, or use `async for`")
-
-    __iter__ = __getitem__ = __len__ = _refuse
-
-    def __bool__(self) -> bool:
-        return True  # asyncio tests its truth value

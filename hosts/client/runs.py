@@ -11,14 +11,15 @@ from contextlib import suppress
 from typing import Any, Never, TypeVar, Unpack, cast
 
 from quorate.core.calls.background_calls import call_context
-from quorate.core.calls.pagination import LocalPages, Page, check_limit, following
+from quorate.core.calls.local_pages import LocalPages
+from quorate.core.calls.pagination import Page, Pages, check_limit, following
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.values import codec
 from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.model.envelope import encode_call
-from quorate.hosts.client.host_only import RequestedPages, refuses_the_rest
+from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.operations.table import WIRE_PREFIX
@@ -265,7 +266,7 @@ class RemoteRuns(Runs):
                 (RemoteRun[Any](self._transport, row["id"], None, row) for row in rows), *more
             )
 
-        return cast(LocalPages[Run[Any]], RequestedPages(read, after, limit, "runs.list"))
+        return cast(LocalPages[Run[Any]], Pages(read, after, limit, "runs.list"))
 
     async def count(
         self,

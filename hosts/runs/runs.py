@@ -12,7 +12,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
 
 from quorate.core.calls.background_calls import until_answered
-from quorate.core.calls.pagination import LocalPages, Page, Pages, check_limit, paged
+from quorate.core.calls.local_pages import LocalPages
+from quorate.core.calls.pagination import Page, Pages, check_limit, paged
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.guard_and_barrier_rows import check_number
@@ -43,7 +44,7 @@ from quorate.hosts.runs.schedules import (
     Schedules,
     check_schedule_name,
 )
-from quorate.hosts.runs.sliced_pages import local_pages, read_at_once
+from quorate.hosts.runs.sliced_pages import read_at_once
 from quorate.hosts.runs.steps import check_seconds
 from quorate.hosts.user_code.value_validation import check_id, check_size
 
@@ -467,7 +468,7 @@ class Runs(PublicApi):
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
         listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
-        return local_pages(
+        return LocalPages(
             lambda cursor, size: read_at_once(listing.page(cursor, size)),
             self._catch_up,
             listing.read,

@@ -133,6 +133,7 @@ SHELLS: dict[str, str] = {
     "core/system/forks.py": "descriptors, and the epoll of the loop",
     "core/values/codec.py": "names uuid.UUID among the values it carries",
     "core/calls/background_calls.py": "waits before it sends a refused call again",
+    "core/calls/local_pages.py": "reads its rows in a later iteration, unless it is awaited",
     "core/calls/retry.py": "waits between attempts, and seeds the jitter of a program's own",
     "chaos/virtual/seeds.py": "runs seeds on all cores and times them",
     "chaos/virtual/stdlib_patches.py": "redirects the clocks and randomness of programs under test",

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import quorate
+from quorate.core.calls.local_pages import LocalPages
 from quorate.core.machine import commands
 from quorate.hosts.runs import index, listing, rows, sorted_entries
 from quorate.hosts.runs.index import RunIndex
 from quorate.hosts.runs.runs import read_page
-from quorate.hosts.runs.sliced_pages import DeferredPages
 from tests.hosts.cli.deploy_check.clusters import running
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.stored import commit, counted_reads, writes_of
@@ -306,7 +306,7 @@ async def test_an_awaited_page_is_read_only_in_slices(small, monkeypatch, wrap):
         before = host.runs.list("*x", limit=1)
         await commit(host, [writes_of("x", "done", 1)])
         assert not before
-        monkeypatch.setattr(DeferredPages, "read_now", lambda page: at_once.append(page))
+        monkeypatch.setattr(LocalPages, "_read_now", lambda page: at_once.append(page))
         assert len(await wrap(host.runs.list(status="done", limit=1))) == 1
         assert [run.id async for run in host.runs.list("*19", limit=1)] == ["r19"]
         assert not at_once

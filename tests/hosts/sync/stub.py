@@ -14,6 +14,7 @@ from importlib import import_module
 from typing import TypeVar, is_typeddict
 
 import quorate
+from quorate.core.calls.local_pages import LocalPages
 from quorate.core.calls.public_api import internal_names
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, is_facade
 from tests.tidy.source import ROOT
@@ -89,7 +90,7 @@ class Stub(ast.NodeTransformer):
         if isinstance(found, TypeVar) and name in ("T", "R"):
             return parsed(f"_{name}")
         if name in ("AsyncIterator", "AgentPages", "Work"):
-            self.visit_type(quorate.core.calls.pagination.LocalPages)
+            self.visit_type(LocalPages)
             self.imports.add("from quorate.hosts.api.listing import AgentInfo")
             other = {"AgentPages": "LocalPages[AgentInfo]", "Work": "Callable[[Any], Any]"}
             return parsed(other.get(name, "_Stream"))
