@@ -23,6 +23,7 @@ from quorate.consistency.cache.records import (
     encode_failure,
     encode_flight,
 )
+from quorate.core.calls.retry import Backoff
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import LeaseExpired, QuorateError
 from quorate.core.group.group import Group
@@ -156,12 +157,9 @@ class CacheCommands:
         delete = commands.delete(mark, self._ns)
         with self._group.error_log.retries("the release of a cache key") as failed:
             while not self._group.stopped:
-                try:
+                async with Backoff(RELEASE_PAUSE_S, on=QuorateError, on_error=[failed]):
                     await self._do([compare], [delete], 0, RELEASE_TIMEOUT_S)
                     return
-                except QuorateError as error:
-                    failed(error)
-                    await asyncio.sleep(RELEASE_PAUSE_S)
 
     async def close(self, *, give_up: bool) -> None:
         """Stop. With `give_up`, revoke the lease so that others need not wait for it to expire."""

@@ -122,8 +122,7 @@ async def wait_for_owners(
     Raises:
         StaleReplica: The deadline has passed.
     """
-    await plane.notification.wait(min(until, plane.clock.monotonic() + ASK_AGAIN_S))
-    plane.check()
+    await plane.pause(ASK_AGAIN_S, until)
     if not plane.left(until):
         raise StaleReplica(
             f"{what}: the store has had writes that are not strong, and the hosts that keep them "

@@ -219,6 +219,11 @@ class StoreContext(ReplicaHooks):
         if self.group.is_removed():  # no member would receive its updates
             raise ending_error(Failure.REMOVED_UNSENT)
 
+    async def pause(self, pause_s: float, until: float) -> None:
+        """Wait for a notification, for `pause_s` or until the deadline, and then `check`."""
+        await self.notification.wait(min(until, self.clock.monotonic() + pause_s))
+        self.check()
+
     async def wait_for_ack(self, until: float) -> None:
         """Wait for a peer's acknowledgement, any other notification, or the deadline."""
         self._ack_waiters += 1

@@ -283,8 +283,7 @@ class Reads:
                     return await self._elsewhere_or_here(key, bound, NO_PAST, until)
                 return await self._among_reachable(key, bound, unreachable, until)
             except StaleReplica:
-                await plane.notification.wait(min(until, plane.clock.monotonic() + CHECK_AGAIN_S))
-                plane.check()
+                await plane.pause(CHECK_AGAIN_S, until)
                 if not plane.left(until):
                     raise
 

@@ -346,10 +346,7 @@ class StoreRpc:
                 wire = await self._state_at(peers[0], core, key, past, wait_s)
             except Unavailable as error:
                 last = error
-                await plane.notification.wait(
-                    min(until, plane.clock.monotonic() + GATHER_BACKOFF_S)
-                )
-                plane.check()
+                await plane.pause(GATHER_BACKOFF_S, until)
                 continue
             if wire is not None:
                 await self._absorb(core, key, wire, until)

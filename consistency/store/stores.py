@@ -250,8 +250,7 @@ class HostStores:
                 return
             if not plane.left(until):
                 raise plane.refill_error()
-            await plane.notification.wait(min(until, plane.clock.monotonic() + CHECK_AGAIN_S))
-            plane.check()
+            await plane.pause(CHECK_AGAIN_S, until)
 
     async def _of_the_system(self, name: str, replicas: int, until: float) -> Keyspace:
         self.store(name, replicas=replicas, resolver="lww", consistency="eventual")

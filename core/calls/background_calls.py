@@ -18,7 +18,7 @@ from itertools import count
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
-from quorate.core.calls.retry import DELAY_MAX_S, OutcomeTracker, backoff_s
+from quorate.core.calls.retry import DELAY_MAX_S, Backoff, OutcomeTracker, backoff_s
 from quorate.core.errors import (
     Overloaded,
     RemovedFromCluster,
@@ -193,19 +193,20 @@ async def until_answered(
     Raises:
         QuorateError: The answer is an error, or the caller's host has stopped.
     """
-    failures = count(1)
+
+    def gives_up(error: Unavailable) -> bool:
+        has_timed_out = has_timeout and error.outcome == "not_applied"
+        is_refused = has_timed_out or isinstance(error, Overloaded)
+        return failed_in_method() or (is_refused and not outcome.may_be_applied)
+
     with OutcomeTracker() as outcome:
+        backoff = Backoff(
+            BACKOFF_FIRST_S,
+            max_s=UNANSWERED_BACKOFF_MAX_S,
+            unless=(Stopped, RemovedFromCluster, StartFailed),
+            gives_up=gives_up,
+            on_error=[outcome.record, on_delay],
+        )
         while True:
-            try:
+            async with backoff:
                 return await call()
-            except (Stopped, RemovedFromCluster, StartFailed):
-                raise
-            except Unavailable as error:
-                has_timed_out = has_timeout and error.outcome == "not_applied"
-                is_refused = has_timed_out or isinstance(error, Overloaded)
-                if failed_in_method() or (is_refused and not outcome.may_be_applied):
-                    raise
-                outcome.record(error)
-                on_delay(error)
-            wait_s = backoff_s(next(failures), BACKOFF_FIRST_S, UNANSWERED_BACKOFF_MAX_S)
-            await asyncio.sleep(wait_s)

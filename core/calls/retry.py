@@ -10,8 +10,9 @@ import asyncio
 import math
 import numbers
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
+from dataclasses import KW_ONLY, dataclass
 from types import TracebackType, UnionType
 from typing import Any, Final, TypeVar, TypeVarTuple, cast, get_args
 
@@ -149,6 +150,45 @@ class Retry:
         if isinstance(error, AgentError | OutcomeUnknown) or not isinstance(error, QuorateError):
             return True
         return error.outcome == "not_applied"
+
+
+@dataclass(slots=True)
+class Backoff:
+    """Surrounds one attempt of an internal retry loop: suppresses its error, and then waits.
+
+    The loop states for how long the work is wanted, and returns from the block on success:
+
+        while not group.stopped:
+            async with Backoff(AGAIN_S, unless=RemovedFromCluster):
+                return await attempt()
+    """
+
+    first_s: float
+    """The wait after the first failure."""
+    _: KW_ONLY
+    max_s: float = 0.0
+    """If given, the wait doubles up to this. All attempts must then share one instance."""
+    on: ErrorClasses = Unavailable
+    """The errors to retry."""
+    unless: ErrorClasses = ()
+    """The subclasses of `on` that are raised."""
+    gives_up: Callable[[Any], bool] = lambda error: False
+    """Returns whether to raise an error that would be retried, such as after a deadline."""
+    on_error: Sequence[Callable[[Any], object]] = ()
+    """Each is called with an error that will be retried, before the wait."""
+    _failures: int = 0
+
+    async def __aenter__(self) -> None:
+        pass
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        if not isinstance(error, self.on) or isinstance(error, self.unless) or self.gives_up(error):
+            return False
+        for report in self.on_error:
+            report(error)
+        self._failures += 1
+        await asyncio.sleep(backoff_s(self._failures, self.first_s, self.max_s or self.first_s))
+        return True
 
 
 class OutcomeTracker:

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
-from quorate.core.errors import QuorateError, RemovedFromCluster, Unavailable
+from quorate.core.calls.retry import Backoff
+from quorate.core.errors import QuorateError, RemovedFromCluster
 from quorate.core.group.task_set import TaskSet
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine.commands import Command
@@ -40,17 +42,11 @@ class BackgroundReleases:
 
     async def until_answered(self, command: Command) -> Result | None:
         """Repeat the command, and return the result of its last attempt if there is one."""
-        with self._group.error_log.retries("the release of a lock or lease") as failed:
+        error_log = self._group.error_log
+        with error_log.retries("the release of a lock or lease") as failed, suppress(QuorateError):
             while not self._group.stopped:
-                try:
+                async with Backoff(PAUSE_S, unless=RemovedFromCluster, on_error=[failed]):
                     return (await self._group.propose(command, SIZE_BYTES, TRY_S))[2]
-                except RemovedFromCluster:
-                    break
-                except Unavailable as error:
-                    failed(error)
-                    await asyncio.sleep(PAUSE_S)
-                except QuorateError:
-                    break
         return None
 
     async def stop(self) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from quorate.core.calls.retry import OutcomeTracker
+from quorate.core.calls.retry import Backoff, OutcomeTracker
 from quorate.core.coordination.claims import Claims, LocalParties
 from quorate.core.coordination.guard_and_barrier_rows import (
     AGAIN_S,
@@ -154,12 +154,10 @@ class Barrier:
 
     async def _with_retries(self, ask: Callable[[], Awaitable[T]]) -> T:
         while True:
-            try:
+            async with Backoff(
+                AGAIN_S, gives_up=lambda error: not may_pass(self._transport, error)
+            ):
                 return await ask()
-            except QuorateError as error:
-                if not may_pass(self._transport, error):
-                    raise
-            await asyncio.sleep(AGAIN_S)
 
     def _check_parties(self, waiting: list[tuple[str, Row]]) -> None:
         if waiting and (parties := waiting[0][1].fields[0]) != self.parties:

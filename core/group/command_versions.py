@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
+from quorate.core.calls.retry import Backoff
 from quorate.core.errors import NotCommitted, OutcomeUnknown, QuorateError
 from quorate.core.group.signals import Signal
 from quorate.core.group.submitter import Applied, Submitter
@@ -177,7 +178,8 @@ class CommandVersions:
         """Store this host's limit in the group, retrying until that succeeds or is too late."""
         machine = self._group.machine
         while self.limit is not None and max(self.limit, machine.command_version) < COMMAND_VERSION:
-            with suppress(QuorateError):  # such as no leader yet; the announcement holds meanwhile
+            # There may be no leader yet. The announcement holds meanwhile.
+            async with Backoff(STORE_RETRY_S, on=QuorateError):
                 await self._group.read_point("linearizable", STORE_TIMEOUT_S)
                 supported = filter(None, map(self.supported_by, self.peers()))
                 limit = min([self.limit, *supported])
@@ -185,7 +187,6 @@ class CommandVersions:
                 if postponed < COMMAND_VERSION or limit < stored_limit:
                     await self._store(POSTPONED_KEY, [COMMAND_VERSION, limit], STORE_TIMEOUT_S)
                 return
-            await asyncio.sleep(STORE_RETRY_S)
 
     async def finalize(self, timeout_s: float) -> int:
         """Switch to this release's command version despite all limits; see `finalize_upgrade`."""

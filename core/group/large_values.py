@@ -13,7 +13,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
 
-from quorate.core.calls.retry import Retry
+from quorate.core.calls.retry import Backoff, Retry
 from quorate.core.errors import (
     LimitExceeded,
     NotCommitted,
@@ -204,16 +204,16 @@ class LargeValueTransfer:
     async def _send(self, command: Command, seconds: float) -> None:
         """Send one chunk. It can be repeated, and no reader sees it, so no outcome is unknown."""
         left = self.countdown(seconds)
-        while True:
-            try:
-                size_bytes = len(command[-1]) + CHUNK_OVERHEAD_BYTES
-                _, _, answer = await self._transport.propose(command, size_bytes, left())
-                results.raise_for(answer, "the upload of a large value")
-                return
-            except (OutcomeUnknown, SessionExpired) as error:
-                if left() <= AGAIN_S:
-                    raise NotCommitted(TOO_LATE) from error
-            await asyncio.sleep(AGAIN_S)
+        size_bytes = len(command[-1]) + CHUNK_OVERHEAD_BYTES
+        unanswered = OutcomeUnknown, SessionExpired
+        try:
+            while True:
+                async with Backoff(AGAIN_S, on=unanswered, gives_up=lambda _: left() <= AGAIN_S):
+                    _, _, answer = await self._transport.propose(command, size_bytes, left())
+                    results.raise_for(answer, "the upload of a large value")
+                    return
+        except unanswered as error:
+            raise NotCommitted(TOO_LATE) from error
 
     async def prepare(
         self, command: Command, timeout: float | None, retry: Retry | int | None
@@ -279,13 +279,8 @@ class LargeValueTransfer:
         """Like `show`, for a watch, which waits for as long as the cluster is unavailable."""
         with self._transport.error_log.retries("loading a large value for a watch") as failed:
             while True:
-                try:
+                async with Backoff(WATCH_AGAIN_S, unless=Stopped, on_error=[failed]):
                     return await self.show(data)
-                except Stopped:
-                    raise
-                except Unavailable as error:
-                    failed(error)
-                await asyncio.sleep(WATCH_AGAIN_S)
 
     async def current(
         self,

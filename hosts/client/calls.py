@@ -9,12 +9,11 @@ from __future__ import annotations
 import asyncio
 import math
 from functools import partial
-from itertools import count
 from typing import Any, cast
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
-from quorate.core.calls.retry import Retry, backoff_s
-from quorate.core.errors import Overloaded, QuorateError, Unavailable
+from quorate.core.calls.retry import Backoff, Retry
+from quorate.core.errors import Overloaded, QuorateError
 from quorate.core.group import fingerprints
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.telemetry import tracing
@@ -304,22 +303,21 @@ class RemoteCalls:
         call = tell.method, tell.body, options.get("consistency"), retry_fields(tell.retry)
         why = writable(str(error)[:WHY_CHARS_MAX])
         request_id = options["request_id"] if tell.has_own_id else ""
-        for failures in count(1):
-            try:
-                with tracing.resumed(tell.carried, ""):
-                    await link.change(
-                        "agents.keep_dead", link.timeout_s, id_, target, call, why, request_id
-                    )
-                return
-            except QuorateError as refusal:
-                if link.closed or not isinstance(refusal, Unavailable):
-                    log.warning(
-                        "the message to agent %r could not be stored as a dead letter: %s",
-                        target,
-                        refusal,
-                    )
+        backoff = Backoff(
+            UNDELIVERED_FIRST_S, max_s=UNDELIVERED_MAX_S, gives_up=lambda _: link.closed
+        )
+        try:
+            while True:
+                async with backoff:
+                    with tracing.resumed(tell.carried, ""):
+                        await link.change(
+                            "agents.keep_dead", link.timeout_s, id_, target, call, why, request_id
+                        )
                     return
-            await asyncio.sleep(backoff_s(failures, UNDELIVERED_FIRST_S, UNDELIVERED_MAX_S))
+        except QuorateError as refusal:
+            log.warning(
+                "the message to agent %r could not be stored as a dead letter: %s", target, refusal
+            )
 
     # --- shutdown ---------------------------------------------------------------------------------
 

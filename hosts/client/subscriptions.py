@@ -11,6 +11,7 @@ import asyncio
 from contextlib import suppress
 from typing import Any, Self
 
+from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Compacted, QuorateError, Unavailable
 from quorate.hosts.client.connection import AGAIN_S, NEW_GROUP, ClusterLink
 from quorate.hosts.client.pending_call import PendingCall
@@ -83,9 +84,8 @@ async def wait_for(link: ClusterLink, name: str, *args: Any) -> Any:
     """Return the answer to a read-only call, retrying on any host for as long as necessary."""
     while True:
         exchange = link.send(link.make(name, link.timeout_s, lasts=True), args)
-        try:
-            with suppress(Unavailable):
+        async with Backoff(AGAIN_S):
+            try:
                 return await exchange.answer
-        finally:
-            exchange.cancel()
-        await asyncio.sleep(AGAIN_S)
+            finally:
+                exchange.cancel()

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from quorate.core.calls.retry import OutcomeTracker
-from quorate.core.errors import RemovedFromCluster, Stopped, StorageFailed, Unavailable
+from quorate.core.calls.retry import Backoff, OutcomeTracker
+from quorate.core.errors import RemovedFromCluster, Stopped, StorageFailed
 from quorate.core.telemetry.error_logging import PersistentErrors
 
 T = TypeVar("T")
@@ -22,12 +21,7 @@ async def with_retries(
     `what` names the work in the report of a lasting error.
     """
     with error_log.retries(what) as failed, OutcomeTracker() as outcome:
+        ended = Stopped, StorageFailed, RemovedFromCluster
         while True:
-            try:
+            async with Backoff(AGAIN_S, unless=ended, on_error=[failed, outcome.record]):
                 return await attempt()
-            except (Stopped, StorageFailed, RemovedFromCluster):
-                raise
-            except Unavailable as error:
-                failed(error)
-                outcome.record(error)
-                await asyncio.sleep(AGAIN_S)

@@ -14,6 +14,7 @@ from contextvars import Context
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.group.fingerprints import UNKNOWN_CALLER
 from quorate.core.machine import commands, results
@@ -174,12 +175,9 @@ class Children:
                     await self.activation.wait_holds()
                 except Fenced:
                     break  # an earlier attempt may have been applied
-                try:
+                async with Backoff(AGAIN_S, on_error=[failed]):
                     if await attempt():
                         return
-                except Unavailable as error:
-                    failed(error)
-                    await asyncio.sleep(AGAIN_S)
         raise Fenced(f"agent {self.activation.name!r} left this host", outcome="unknown")
 
     async def _propose(self, command: Command, size_bytes: int) -> bool:

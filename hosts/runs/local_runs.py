@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Cancelled, NotCommitted, QuorateError, Refused, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.cluster_time import REPORT_DELAY_MS
@@ -511,13 +512,10 @@ class LocalRuns(Deliveries):
         # It stays in memory, but the row may say that it sleeps: the next host would believe that.
         with self._group.error_log.retries("the unloading of a waiting run") as failed:
             while self._live.get(running.id) is running:
-                try:
+                async with Backoff(AGAIN_S, on=QuorateError, on_error=[failed]):
                     command = waking(running.id, running.journal.run)
                     await self._group.propose(command, len(key), CALL_S)
                     return
-                except QuorateError as error:
-                    failed(error)
-                    await asyncio.sleep(AGAIN_S)
 
     # --- shutdown ---------------------------------------------------------------------------------
 

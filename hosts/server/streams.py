@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import web
 
-from quorate.core.errors import Compacted, Overloaded, QuorateError, Unavailable, UsageError
+from quorate.core.calls.retry import Backoff
+from quorate.core.errors import Compacted, Overloaded, QuorateError, UsageError
 from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.node.backup.create import BackupJob
@@ -282,7 +283,7 @@ async def watch_keys(http: web.Request, call: Call, request: WatchKeys) -> web.S
 async def _catch_up(host: Host, seen: int) -> None:
     """Wait for this host to reach revision `seen`. Raises `Compacted` if the group never did."""
     while host.runtime.group.machine.revision < seen:
-        with suppress(Unavailable):
+        async with Backoff(CATCH_UP_S):
             await host.kv.get_record("any key", level="linearizable", timeout=CATCH_UP_S)
             if (revision := host.runtime.group.machine.revision) < seen:
                 raise Compacted(
@@ -290,7 +291,6 @@ async def _catch_up(host: Host, seen: int) -> None:
                     "it was wiped or replaced. Read the present state and watch from there"
                 )
             return
-        await asyncio.sleep(CATCH_UP_S)
 
 
 async def _key_events(

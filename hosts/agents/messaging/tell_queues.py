@@ -16,7 +16,7 @@ from contextvars import Context
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from quorate.core.calls.retry import Retry, backoff_s
+from quorate.core.calls.retry import Backoff, Retry, backoff_s
 from quorate.core.calls.retry_policy import after_failure
 from quorate.core.errors import (
     AgentNotFound,
@@ -228,10 +228,9 @@ class TellQueues:
         probe = commands.txn([], [], [commands.put("probe", b"")])
         with suppress(QuorateError):
             while True:
-                with suppress(StorageFull):
+                async with Backoff(UNDELIVERED_MAX_S, on=StorageFull):
                     await self._transport.propose(probe, MESSAGE_BYTES, None)
                     return
-                await asyncio.sleep(UNDELIVERED_MAX_S)
 
 
 def _subject(tell: PendingTell) -> str:

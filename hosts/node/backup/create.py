@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from quorate.consistency.ring.placement import PARTITIONS
 from quorate.consistency.store.purge import purge_strong
+from quorate.core.calls.retry import Backoff
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.machine.machine import META_KEY
@@ -355,12 +356,8 @@ class BackupJob:
         clock = self._runtime.clock
         until = clock.monotonic() + MAX_WAIT_S
         while True:
-            try:
+            async with Backoff(PAUSE_S, gives_up=lambda _: clock.monotonic() > until):
                 return await self._ask(host, method, args)
-            except Unavailable:
-                if clock.monotonic() > until:
-                    raise
-            await asyncio.sleep(PAUSE_S)
 
     async def _conflicts(self, store: str) -> AsyncIterator[list[bytes]]:
         for host in self._asked:

@@ -5,10 +5,9 @@ Until then, the host knows neither the group's keys nor which store keys it shou
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import suppress
 from typing import Final
 
+from quorate.core.calls.retry import Backoff
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.task_set import TaskSet
@@ -46,11 +45,11 @@ class CatchUp:
 
     async def _catch_up(self) -> None:
         while True:
-            with suppress(QuorateError):  # no majority, or a full disk: both are reported elsewhere
+            # The majority is lost or the disk is full. Both are reported elsewhere.
+            async with Backoff(RETRY_S, on=QuorateError):
                 await self._group.read_point("linearizable", None)
                 self._stores.refresh()  # if this opens them, they must still record their refill
                 self._stores.on_caught_up()
                 await completion(self._folder.state.flush)
                 self._folder.journal.set_new(False)
                 return
-            await asyncio.sleep(RETRY_S)
