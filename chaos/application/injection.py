@@ -114,7 +114,6 @@ class Injection:
         return [
             (transcript, "note", noted),
             *observing(self),
-            *self.situations.changes(),
             *self._targeter.changes(),
         ]
 

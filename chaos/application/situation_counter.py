@@ -2,15 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+from typing import ParamSpec
+
 from quorate.chaos.application.call_observer import Call
-from quorate.chaos.patches import Change
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.chaos.virtual.routine.workload import Ledger
-from quorate.chaos.virtual.threshold_faults import holdings
-from quorate.core.coordination.leases import REVOKED, STOPPED, STOPPING, Lease
+from quorate.core.coordination.leases import REVOKED, STOPPED, STOPPING
 from quorate.core.errors import BreakerOpen, LockLost, Overloaded, Stopped, Timeout, Unavailable
 from quorate.hosts.agents.activation.activation import Activation
-from quorate.hosts.agents.model.lifecycle import LifecycleEvent
+from quorate.hosts.agents.activation.activations import Activations
+from quorate.hosts.agents.model.lifecycle import Status
+from quorate.hosts.node.host import Host
+from quorate.hosts.node.runtime.runtime import Runtime
+
+P = ParamSpec("P")
+
+
+def _both(first: Callable[P, None], second: Callable[P, None]) -> Callable[P, None]:
+    """Combine two listeners, for an event that accepts only one."""
+
+    def listener(*args: P.args, **kwargs: P.kwargs) -> None:
+        first(*args, **kwargs)
+        second(*args, **kwargs)
+
+    return listener
 
 
 class SituationCounter:
@@ -28,6 +45,11 @@ class SituationCounter:
         self._ledger = Ledger(cluster.world)
         self._lost_agents: dict[str, object] = {}
         """The host on which each agent was lost, until the agent is active again."""
+        self._passivations: dict[object, object] = {}
+        """The passivations of each host that have been counted."""
+        cluster.when_started.append(self._observe)
+        for host in cluster.hosts.values():
+            self._observe(host)
 
     @property
     def _is_routine(self) -> bool:
@@ -39,30 +61,37 @@ class SituationCounter:
         """Whether a deploy has begun, and must be invisible."""
         return self._is_routine and "a deploy" in self._world.coverage
 
-    def changes(self) -> list[Change]:
-        """Return the patches to apply while the test runs."""
-        become_lost, become = Lease.become_lost, Activation.become
-        world, lost_on = self._world, self._lost_agents
+    def _observe(self, host: Host) -> None:
+        """Subscribe to the events of a host that has started."""
+        runtime = host.runtime
+        leases, activations = runtime.leases, runtime.agents.parts.activations
+        leases.on_lost = _both(partial(self._on_lease_lost, runtime), leases.on_lost)
+        activations.on_started = _both(self._on_agent_started, activations.on_started)
+        activations.when_gone.append(partial(self._on_agent_gone, activations))
+        self._passivations[host.id] = 0
 
-        def lost(lease: Lease) -> None:
-            is_given_up = lease.lost in (REVOKED, STOPPING, STOPPED)
-            for machine in () if is_given_up else world.serving():
-                for kind, _, held in holdings(machine.live_host, lease):
-                    if held is lease:
-                        world.reached(f"a lost {kind}")
-            become_lost(lease)
+    def _on_lease_lost(self, runtime: Runtime, lease: int, why: str) -> None:
+        if why in (REVOKED, STOPPING, STOPPED):
+            return
+        for claim in runtime.claims.by_lease.get(lease, ()):
+            if claim._token:  # pyright: ignore[reportPrivateUsage]
+                self._world.reached(f"a lost {claim.kind}")
+        for row in runtime.group.machine.names():
+            if row.lease == lease:
+                self._world.reached("a lost name")
 
-        def became(activation: Activation, event: LifecycleEvent) -> None:
-            host = activation.host_id
-            if event is LifecycleEvent.IDLE:
-                world.reached("a passivation")
-            elif event is LifecycleEvent.LOST:
-                lost_on[activation.name] = host
-            elif event is LifecycleEvent.STARTED and lost_on.pop(activation.name, host) != host:
-                world.reached("a failover")
-            become(activation, event)
+    def _on_agent_gone(self, activations: Activations, activation: Activation) -> None:
+        # The event gives no reason, but the host counts a passivation just before it.
+        passivations = activations.statistics()["passivated_total"]
+        if passivations != self._passivations[activation.host_id]:
+            self._passivations[activation.host_id] = passivations
+            self._world.reached("a passivation")
+        elif activation.status not in (Status.MIGRATING, Status.GONE):  # moved or stopped
+            self._lost_agents[activation.name] = activation.host_id
 
-        return [(Lease, "become_lost", lost), (Activation, "become", became)]
+    def _on_agent_started(self, activation: Activation) -> None:
+        if self._lost_agents.pop(activation.name, activation.host_id) != activation.host_id:
+            self._world.reached("a failover")
 
     def on_begin(self, call: Call) -> None:
         """Count a step or a job that starts again. Under deploys alone, that is a violation."""

@@ -331,6 +331,7 @@ class VirtualCluster(Cluster):
         world.findings = self.loop.world.findings
         self.peers = {host_id: f"{host_id}:1" for host_id in world.machines}
         self.hosts = {}
+        self.when_started: list[Callable[[Host], None]] = []
         self.folder, self._own_folder = PLACE, False
         self._settings = settings
         for host_id in world.machines:
@@ -379,6 +380,8 @@ class VirtualCluster(Cluster):
         async def start_in_process() -> None:
             with processes.inside(process):
                 await start()
+            for listener in self.when_started:
+                listener(host)
 
         host.start = start_in_process
         if self._programs is not None:

@@ -26,12 +26,11 @@ RUN_IDLE_S = 0.1
 """A run is unloaded if it has waited this long, and will wait as long again."""
 
 
-def holdings(host: Host, *lost: Lease) -> list[tuple[str, str, Lease | None]]:
-    """List the kind, name and lease of each lock, election and name of a host or a `lost` lease."""
+def holdings(host: Host) -> list[tuple[str, str, Lease | None]]:
+    """List the kind, name and lease of each lock, election and name of a host."""
     runtime = host.runtime
     claims = chain(*runtime.claims.by_lease.values())
-    held = (lease for lease, _ in runtime.leases._held.values())
-    leases = {lease.id: lease for lease in chain(held, lost)}
+    leases = {lease.id: lease for lease, _ in runtime.leases._held.values()}
     names = runtime.group.machine.names()
     return [
         *((claim.kind, claim.name, claim._lease) for claim in claims if claim._token),
