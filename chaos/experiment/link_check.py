@@ -11,8 +11,9 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from time import monotonic
 
+from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.cluster import LabCluster
-from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.cluster.links import Condition
 from quorate.chaos.live.faults.network import numbers
 
 INTERVAL_S = 0.25

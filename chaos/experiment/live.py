@@ -15,8 +15,9 @@ from quorate.chaos.experiment import worker
 from quorate.chaos.experiment.link_check import check_links
 from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.run import ExperimentRun, options_for
+from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.cluster import LabCluster
-from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.cluster.links import Condition
 from quorate.chaos.live.faults.fault import inject_fault
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo, quiet

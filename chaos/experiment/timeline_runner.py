@@ -20,8 +20,8 @@ from math import inf
 from typing import Any, Protocol
 
 from quorate.chaos.experiment.model import DISK_ACTIONS, LINK_ACTIONS, ROLES, Action, Operation
-from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
-from quorate.chaos.live.faults.partitions import around, between
+from quorate.chaos.faults.partitions import Pair, around, between
+from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.report import units
 from quorate.core.system.tasks import cancel_and_wait
@@ -175,7 +175,7 @@ class Timeline:
         names = [_named(group, leader) for group in groups]
         hosts, condition = min(groups, key=len), CUT
         if action.kind == "isolate":
-            pairs = [pair for host in hosts for pair in around(host, self._hosts)]
+            pairs = [pair for host in hosts for pair in around([host], self._hosts)]
             text = f"isolate {names[0]}"
         elif action.kind == "partition":
             pairs = [pair for sides in combinations(groups, 2) for pair in between(*sides)]

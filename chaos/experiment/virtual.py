@@ -14,8 +14,9 @@ from typing import ClassVar
 
 from quorate.chaos.experiment.model import Experiment, Operation
 from quorate.chaos.experiment.run import ExperimentRun, options_for
+from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.client import Client
-from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.cluster.links import Condition
 from quorate.chaos.live.runner.options import RunResult
 from quorate.chaos.live.runner.progress import Echo, quiet
 from quorate.chaos.live.runner.runner import DOUBTS_MAX

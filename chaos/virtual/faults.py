@@ -1,4 +1,4 @@
-"""The simulator's faults of processes, links, clocks and disks.
+"""Injects the faults of the catalogue into simulated processes, links, clocks and disks.
 
 Each fault takes effect immediately and schedules its own repair. Faults may overlap in any way. A
 fault makes all random choices with its own generator.
@@ -7,26 +7,36 @@ fault makes all random choices with its own generator.
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 
+from quorate.chaos.faults import partitions
+from quorate.chaos.faults.catalogue import VIRTUAL, Area, FaultKind
 from quorate.chaos.virtual.disk_rollbacks import ROLLBACKS
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Kind, Nemesis
 from quorate.chaos.virtual.network import Link
 
+ONE_LINK_PROBABILITY = 0.4
+"""How often a one-way partition blocks only one of its links."""
+
+
+def _machine(nemesis: Nemesis, rng: random.Random) -> Machine:
+    return rng.choice(list(nemesis.world.machines.values()))
+
+
+def _target(kind: FaultKind, nemesis: Nemesis, rng: random.Random) -> Machine | None:
+    """Choose the target of a fault. That of a process fault must be running."""
+    if kind.target == "leader":
+        return nemesis.world.leader()
+    return nemesis.victim(rng) if kind.area == "process" else _machine(nemesis, rng)
+
+
 # --- processes ------------------------------------------------------------------------------------
 
 
-def kill(nemesis: Nemesis, rng: random.Random) -> None:
-    _kill(nemesis, rng, nemesis.victim(rng))
-
-
-def kill_leader(nemesis: Nemesis, rng: random.Random) -> None:
-    _kill(nemesis, rng, nemesis.world.leader())
-
-
-def _kill(nemesis: Nemesis, rng: random.Random, machine: Machine | None) -> None:
-    if machine is not None:
+def kill(kind: FaultKind, nemesis: Nemesis, rng: random.Random) -> None:
+    if (machine := _target(kind, nemesis, rng)) is not None:
         nemesis.note("kill", machine.id)
         nemesis.crash(machine, 0.02, 2.0, rng)
 
@@ -47,15 +57,8 @@ def kill_all(nemesis: Nemesis, rng: random.Random) -> None:
         nemesis.crash(machine, 0.1, 1.0, rng)
 
 
-def pause(nemesis: Nemesis, rng: random.Random) -> None:
-    _pause(nemesis, rng, nemesis.victim(rng))
-
-
-def pause_leader(nemesis: Nemesis, rng: random.Random) -> None:
-    _pause(nemesis, rng, nemesis.world.leader())
-
-
-def _pause(nemesis: Nemesis, rng: random.Random, machine: Machine | None) -> None:
+def pause(kind: FaultKind, nemesis: Nemesis, rng: random.Random) -> None:
+    machine = _target(kind, nemesis, rng)
     if machine is not None and machine.awake:
         nemesis.pause(machine)
         nemesis.later(0.1, 2.5, rng, machine.resume)
@@ -85,65 +88,33 @@ def cut(
     nemesis.later(*for_s, rng, heal)
 
 
-def _machine(nemesis: Nemesis, rng: random.Random) -> Machine:
-    return rng.choice(list(nemesis.world.machines.values()))
+def _links(nemesis: Nemesis, pairs: Collection[partitions.Pair]) -> list[Link]:
+    return [link for pair, link in nemesis.world.network.links.items() if pair in pairs]
 
 
-def isolate(nemesis: Nemesis, rng: random.Random) -> None:
-    machine = _machine(nemesis, rng)
-    cut(nemesis, rng, nemesis.world.network.of(machine.id), f"isolate {machine.id}")
+def between(nemesis: Nemesis, left: Sequence[str]) -> list[Link]:
+    """Return the links between `left` and the other hosts."""
+    return _links(nemesis, partitions.around(left, nemesis.world.machines))
 
 
-def isolate_leader(nemesis: Nemesis, rng: random.Random) -> None:
-    machine = nemesis.world.leader()
-    if machine is not None:
-        cut(nemesis, rng, nemesis.world.network.of(machine.id), f"isolate {machine.id}")
-
-
-def between(nemesis: Nemesis, left: Sequence[str], spared: Sequence[str] = ()) -> list[Link]:
-    """Return the links between `left` and the other hosts, except those of `spared` hosts."""
-    return [
-        link
-        for link in nemesis.world.network.links.values()
-        if (link.source in left) != (link.target in left)
-        and link.source not in spared
-        and link.target not in spared
-    ]
-
-
-def halves(nemesis: Nemesis, rng: random.Random) -> None:
-    ids = list(nemesis.world.machines)
-    left = rng.sample(ids, rng.randint(1, len(ids) - 1))
-    cut(nemesis, rng, between(nemesis, left), f"halves {'+'.join(sorted(left))}")
-
-
-def bridge(nemesis: Nemesis, rng: random.Random) -> None:
-    """Partition the hosts into two groups, with one host connected to both."""
-    ids = list(nemesis.world.machines)
-    rng.shuffle(ids)
-    middle = len(ids) // 2
-    left, over = ids[:middle], ids[middle : middle + 1]
-    what = f"bridge {'+'.join(sorted(left))} over {over[0]}"
-    cut(nemesis, rng, between(nemesis, left, over), what)
-
-
-def one_way(nemesis: Nemesis, rng: random.Random) -> None:
-    machine = _machine(nemesis, rng)
-    out = rng.random() < 0.5
-    links = [
-        link
-        for link in nemesis.world.network.of(machine.id)
-        if (link.source if out else link.target) == machine.id
-    ]
-    if rng.random() < 0.4:
+def partition(kind: FaultKind, nemesis: Nemesis, rng: random.Random) -> None:
+    """Block the links of the fault's shape."""
+    target = ""
+    if kind.target:
+        if (machine := _target(kind, nemesis, rng)) is None:
+            return
+        target = machine.id
+    pairs, text = kind.shape(list(nemesis.world.machines), rng, target)
+    links = _links(nemesis, pairs)
+    if kind.shape is partitions.one_way and rng.random() < ONE_LINK_PROBABILITY:
         links = [rng.choice(links)]
-    cut(nemesis, rng, links, f"one way {'from' if out else 'to'} {machine.id}")
+    cut(nemesis, rng, links, text)
 
 
 def cut_pair(nemesis: Nemesis, rng: random.Random) -> None:
-    one, other = rng.sample(list(nemesis.world.machines), 2)
-    links = [nemesis.world.network.links[pair] for pair in ((one, other), (other, one))]
-    cut(nemesis, rng, links, f"cut {one}-{other}")
+    # Stored seeds depend on this draw and on the order of the links, so `partition` does not fit.
+    pairs, text = partitions.pair_of(*rng.sample(list(nemesis.world.machines), 2))
+    cut(nemesis, rng, [nemesis.world.network.links[pair] for pair in pairs], text)
 
 
 def flap(nemesis: Nemesis, rng: random.Random) -> None:
@@ -258,33 +229,32 @@ def wipe(nemesis: Nemesis, rng: random.Random) -> None:
     nemesis.later(0.1, 1.5, rng, lambda: nemesis.start(machine))
 
 
-PROCESSES: dict[str, Kind] = {
-    "kill": kill,
-    "kill_leader": kill_leader,
-    "kill_some": kill_some,
-    "kill_all": kill_all,
-    "pause": pause,
-    "pause_leader": pause_leader,
+def _each(
+    inject: Callable[[FaultKind, Nemesis, random.Random], None], *names: str
+) -> dict[str, Kind]:
+    return {name: partial(inject, VIRTUAL[name]) for name in names}
+
+
+_INJECTORS: dict[str, Kind] = {
+    **_each(kill, "kill", "kill_leader"),
+    **_each(pause, "pause", "pause_leader"),
+    **_each(partition, "isolate", "isolate_leader", "halves", "bridge", "one_way"),
+    **{inject.__name__: inject for inject in (kill_some, kill_all, cut_pair, flap, reset, slow)},
+    **{inject.__name__: inject for inject in (clock, slow_disk, full_disk, failing_disk, wipe)},
+    **ROLLBACKS,
 }
-LINKS: dict[str, Kind] = {
-    "isolate": isolate,
-    "isolate_leader": isolate_leader,
-    "halves": halves,
-    "bridge": bridge,
-    "one_way": one_way,
-    "cut_pair": cut_pair,
-    "flap": flap,
-    "reset": reset,
-    "slow": slow,
-}
-CLOCKS: dict[str, Kind] = {"clock": clock}
-DISKS: dict[str, Kind] = {
-    "slow_disk": slow_disk,
-    "full_disk": full_disk,
-    "failing_disk": failing_disk,
-}
+
+
+def _of(area: Area) -> dict[str, Kind]:
+    return {name: _INJECTORS[name] for name, kind in VIRTUAL.items() if kind.area == area}
+
+
+PROCESSES = _of("process")
+LINKS = _of("link")
+CLOCKS = _of("clock")
+DISKS = _of("disk")
 USUAL: dict[str, Kind] = {**PROCESSES, **LINKS, **CLOCKS, **DISKS}
-LOSSES: dict[str, Kind] = {"wipe": wipe, "put_back": ROLLBACKS["put_back"]}
+LOSSES = _of("loss")
 """Faults that lose durable data. A subject opts in through `Subject.kinds`."""
 KINDS: dict[str, Kind] = {**USUAL, **LOSSES}
 """All faults, by their names in a schedule."""

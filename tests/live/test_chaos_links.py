@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 
 from quorate.chaos.control import run as control
+from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.cluster import LabCluster
-from quorate.chaos.live.cluster.links import Condition, Pair
+from quorate.chaos.live.cluster.links import Condition
 from quorate.chaos.live.faults.network import numbers
 from quorate.chaos.live.nemesis.effect_check import reasons_against
 from quorate.chaos.live.nemesis.nemesis import Nemesis

@@ -13,13 +13,12 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final, Literal
 
+from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.toxiproxy.api import Proxy, Toxic, ToxiproxyError, ToxiproxyHung
 from quorate.chaos.live.toxiproxy.server import ToxiproxyServer
 from quorate.core.errors import UsageError
 from quorate.core.system.tasks import shield
 
-Pair = tuple[str, str]
-"""(sender, receiver). The sender opens the connection."""
 Kind = Literal[
     "open",
     "black_hole",

@@ -12,7 +12,8 @@ import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 
-from quorate.chaos.live.cluster.links import Condition, Links, Pair
+from quorate.chaos.faults.partitions import Pair
+from quorate.chaos.live.cluster.links import Condition, Links
 from quorate.core.system.tasks import cancel_and_wait
 
 READ_BYTES = 64 * 1024

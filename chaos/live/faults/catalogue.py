@@ -1,4 +1,4 @@
-"""All faults, by name. A name is never reused for another fault, and `none` does nothing."""
+"""The class that injects each fault of the catalogue into real processes."""
 
 from __future__ import annotations
 

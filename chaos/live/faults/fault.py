@@ -14,8 +14,9 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, ClassVar, NamedTuple
 
+from quorate.chaos.faults.catalogue import LIVE, Target
+from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.cluster import LabCluster
-from quorate.chaos.live.cluster.links import Pair
 from quorate.chaos.process.errors import LabError
 
 BETWEEN_ROUNDS_S = 0.3
@@ -87,6 +88,12 @@ class FaultContext:
                 return leader
         return self.any_host()
 
+    async def choose(self, target: Target | None) -> str:
+        """Choose the target of a fault. Raises `LabError` if there is none."""
+        if target == "leader":
+            return await self.cluster.leader()
+        return await self.leader_often() if target else self.any_host()
+
 
 class FaultEffect(NamedTuple):
     """Whether a fault had a visible effect, and a description of the evidence."""
@@ -117,6 +124,7 @@ class Fault(ABC):
     """One injection of a fault. Call `begin`, `shown` and `end`, in that order."""
 
     name: ClassVar[str]
+    """The fault's name in the catalogue, which gives its target and shape."""
     does: ClassVar[str]
     cannot: ClassVar[str]
     needs: ClassVar[str] = ""
@@ -125,6 +133,7 @@ class Fault(ABC):
     """The smallest cluster to which the fault applies."""
 
     def __init__(self) -> None:
+        self.kind = LIVE[self.name]
         self.affected = FaultTargets()
 
     @abstractmethod

@@ -6,14 +6,13 @@ effect is measured with the hosts' own traffic counters.
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from random import Random
 from typing import ClassVar
 
-from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
-from quorate.chaos.live.faults import partitions
+from quorate.chaos.faults.partitions import Pair
+from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.live.faults.fault import ActiveFault, Counters, Fault, FaultContext, FaultEffect
 from quorate.chaos.process.errors import LabError
 from quorate.core.system.tasks import shield
@@ -59,9 +58,10 @@ def effect(kind: str, before: Mapping[str, float], now: Mapping[str, float], siz
 
 
 class LinkFault(Fault):
-    """A fault that applies a condition to a fixed set of links."""
+    """A fault that applies a condition to the links of its shape."""
 
     cannot = NO_PACKETS
+    condition: ClassVar[Condition] = HOLE
     needs_all: ClassVar[bool] = True
     """Whether half of the links must show the effect. Otherwise, one is enough."""
 
@@ -70,24 +70,16 @@ class LinkFault(Fault):
         self._changes: dict[Pair, Condition] = {}
         self._before: Counters = {}
 
-    @abstractmethod
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        """Choose the links and the condition of each, without side effects."""
-
-    wants: ClassVar[str] = "any"
-    """The host passed to `choose`: "leader", "often" (the leader half of the time) or "any"."""
+    def condition_of(self, rng: Random) -> Condition:
+        """Return the condition of one link."""
+        return self.condition
 
     async def begin(self, context: FaultContext) -> None:
         cluster = context.cluster
-        match self.wants:
-            case "leader":
-                one = await cluster.leader()
-            case "often":
-                one = await context.leader_often()
-            case _:
-                one = context.any_host()
+        target = await context.choose(self.kind.target)
         state = cluster.links.state
-        wanted = self.choose(cluster.hosts, context.rng, one)
+        pairs = self.kind.shape(cluster.hosts, context.rng, target).pairs
+        wanted = {pair: self.condition_of(context.rng) for pair in pairs}
         self._changes = {pair: new for pair, new in wanted.items() if state[pair] == OPEN}
         if not self._changes:
             raise LabError("all of its links already have another fault")
@@ -100,7 +92,7 @@ class LinkFault(Fault):
             h: {**later[h], "rtt_ms": earlier[h]["rtt_ms"]} for h in later if h in earlier
         }
         self.affected.pairs = list(self._changes)
-        self.affected.hosts = [one] if self.wants != "any" else _touched_most(self._changes)
+        self.affected.hosts = [target] if self.kind.target else _touched_most(self._changes)
         kinds = sorted({condition.kind for condition in self._changes.values()})
         self.affected.facts = {"kinds": kinds}
 
@@ -137,23 +129,15 @@ class Halves(LinkFault):
     name = "halves"
     does = "Partitions the hosts into two groups."
 
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.halves(hosts, rng), HOLE)
-
 
 class Isolate(LinkFault):
     name = "isolate"
     does = "Partitions one host from all others, in both directions."
-    wants = "often"
-
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.around(leader, hosts), HOLE)
 
 
-class IsolateLeader(Isolate):
+class IsolateLeader(LinkFault):
     name = "isolate-leader"
     does = "Partitions the leader from all others, in both directions."
-    wants = "leader"
 
 
 class MajorityRing(LinkFault):
@@ -161,27 +145,17 @@ class MajorityRing(LinkFault):
     does = "Every host reaches a majority, but no two hosts reach the same one."
     hosts_min = 3
 
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.majority_ring(hosts, rng), HOLE)
-
 
 class Bridge(LinkFault):
     name = "bridge"
     does = "Partitions the hosts into two groups, with one host in both."
     hosts_min = 3
 
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.bridge(hosts, rng), HOLE)
-
 
 class OneWay(LinkFault):
     name = "one-way"
     does = "Drops all traffic from one host, or all traffic to it."
     cannot = NO_PACKETS + " Only the affected direction and its acknowledgements are dropped."
-    wants = "often"
-
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.one_way(leader, hosts, rng), HOLE)
 
 
 class NonTransitive(LinkFault):
@@ -189,8 +163,10 @@ class NonTransitive(LinkFault):
     does = "Two hosts cannot reach each other, but reach all others."
     hosts_min = 3
 
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.non_transitive(hosts, rng), HOLE)
+
+class BlackHole(LinkFault):
+    name = "black-hole"
+    does = "Drops all traffic between two hosts, but leaves their connections open."
 
 
 class Flapping(ActiveFault):
@@ -208,8 +184,8 @@ class Flapping(ActiveFault):
         """The number of links that were silent during the first disconnection."""
 
     async def choose(self, context: FaultContext) -> None:
-        host = await context.leader_often()
-        around = partitions.around(host, context.cluster.hosts)
+        host = await context.choose(self.kind.target)
+        around = self.kind.shape(context.cluster.hosts, context.rng, host).pairs
         self.affected.pairs = [pair for pair in around if context.cluster.links.state[pair] == OPEN]
         if not self.affected.pairs:
             raise LabError("all of its links already have another fault")
@@ -263,73 +239,42 @@ class Flapping(ActiveFault):
             await shield(context.cluster.links.heal(self.affected.pairs))
 
 
-# --- one condition --------------------------------------------------------------------------------
+# --- other conditions -----------------------------------------------------------------------------
 
 
-class HostLinksFault(LinkFault):
-    """A condition on every link from and to one host."""
-
-    wants = "often"
-    condition: ClassVar[Condition]
-
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        return dict.fromkeys(partitions.around(leader, hosts), self.condition)
-
-
-class BlackHole(LinkFault):
-    name = "black-hole"
-    does = "Drops all traffic between two hosts, but leaves their connections open."
-    wants = "often"
-
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        other = rng.choice([host for host in hosts if host != leader])
-        return dict.fromkeys(partitions.between([leader], [other]), HOLE)
-
-
-class Refuse(HostLinksFault):
+class Refuse(LinkFault):
     name = "refuse"
     does = "Closes one host's connections and refuses new ones."
     condition = Condition("refused")
 
 
-class Reset(HostLinksFault):
+class Reset(LinkFault):
     name = "reset"
     does = "Closes one host's connections, and resets each new one at its first byte."
     condition = Condition("reset")
 
 
-class Stall(HostLinksFault):
+class Stall(LinkFault):
     name = "stall"
     does = "Holds back all traffic from and to one host, and delivers it when the fault ends."
     condition = Condition("stalled")
 
 
-class Narrow(HostLinksFault):
+class Narrow(LinkFault):
     name = "narrow"
     does = "Limits each link of one host to 8 KB/s."
     condition = Condition("narrow")
     needs_all = False
 
 
-class CutAfter(HostLinksFault):
+class CutAfter(LinkFault):
     name = "cut-after"
     does = "Closes each connection of one host after 16 KB."
     condition = Condition("limited")
     needs_all = False
 
 
-class AllLinksFault(LinkFault):
-    """A condition on all links."""
-
-    def condition_of(self, rng: Random) -> Condition:
-        raise NotImplementedError
-
-    def choose(self, hosts: Sequence[str], rng: Random, leader: str) -> Mapping[Pair, Condition]:
-        pairs = [(a, b) for a in hosts for b in hosts if a != b]
-        return {pair: self.condition_of(rng) for pair in pairs}
-
-
-class Slow(AllLinksFault):
+class Slow(LinkFault):
     name = "slow"
     does = "Delays each link by a different 30 to 120 ms, with jitter of half that."
     cannot = NO_PACKETS + " A late chunk delays all that follow it."
@@ -339,10 +284,8 @@ class Slow(AllLinksFault):
         return Condition("slow", latency_ms=latency_ms, jitter_ms=latency_ms // 2)
 
 
-class Sliced(AllLinksFault):
+class Sliced(LinkFault):
     name = "sliced"
     does = "Splits all traffic into chunks of about 64 bytes, 0.2 ms apart."
     needs_all = False
-
-    def condition_of(self, rng: Random) -> Condition:
-        return Condition("sliced", size_bytes=64, delay_us=200)
+    condition = Condition("sliced", size_bytes=64, delay_us=200)

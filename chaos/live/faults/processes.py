@@ -20,7 +20,7 @@ class Kill(Fault):
     cannot = NO_POWER
 
     async def begin(self, context: FaultContext) -> None:
-        host = await context.leader_often()
+        host = await context.choose(self.kind.target)
         self.affected.hosts = [host]
         self.affected.facts = {"life": context.cluster.lives(host)}
         await self.take_down(context, host)
@@ -54,7 +54,7 @@ class Pause(Fault):
     cannot = "The host's clocks keep running, whereas suspending a machine stops one of them."
 
     async def begin(self, context: FaultContext) -> None:
-        host = await context.leader_often()
+        host = await context.choose(self.kind.target)
         context.cluster.pause(host)
         self.affected.hosts = [host]
 

@@ -32,7 +32,7 @@ class InProcessFault(Fault):
         return {}
 
     async def begin(self, context: FaultContext) -> None:
-        host = await context.leader_often()
+        host = await context.choose(self.kind.target)
         self.affected.hosts = [host]
         self.affected.facts = {**self.details(context), "life": context.cluster.lives(host)}
         counters = await context.cluster.counters()

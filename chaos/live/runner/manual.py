@@ -13,8 +13,9 @@ from dataclasses import replace
 from itertools import count
 from typing import Any
 
+from quorate.chaos.faults.partitions import Pair
 from quorate.chaos.live.cluster.cluster import LabCluster
-from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
+from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.live.runner import verdicts
 from quorate.chaos.live.runner.options import RunOptions, RunResult
 from quorate.chaos.live.runner.runner import Run

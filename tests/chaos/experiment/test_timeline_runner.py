@@ -12,7 +12,8 @@ import pytest
 
 from quorate.chaos.experiment.model import Action
 from quorate.chaos.experiment.timeline_runner import Timeline, resolve
-from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
+from quorate.chaos.faults.partitions import Pair
+from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.process.errors import LabError
 from quorate.chaos.virtual.cluster import run
 

@@ -11,7 +11,8 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
-from quorate.chaos.live.cluster.links import OPEN, Condition, Pair
+from quorate.chaos.faults.partitions import Pair
+from quorate.chaos.live.cluster.links import OPEN, Condition
 from quorate.chaos.live.faults.fault import FaultContext
 from quorate.chaos.process.errors import ChildFailed, LabError
 
