@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from quorate.core.structures.text_table import table_lines
+
 Row = dict[str, Any]
 """One measurement in a result file."""
 Column = tuple[str, Callable[[Row], str]]
@@ -72,14 +74,8 @@ class Table:
         return cls([head for head, _ in columns], cells, left)
 
     def text(self) -> str:
-        widths = [max(map(len, column)) for column in zip(self.head, *self.rows, strict=True)]
-        return "\n".join(
-            "  ".join(
-                cell.ljust(widths[n]) if n in self.left else cell.rjust(widths[n])
-                for n, cell in enumerate(row)
-            ).rstrip()
-            for row in (self.head, ["-" * width for width in widths], *self.rows)
-        )
+        right = [n for n in range(len(self.head)) if n not in self.left]
+        return "\n".join(table_lines([self.head, *self.rows], right=right, rule=True))
 
     def markdown(self) -> str:
         def line(row: Sequence[str]) -> str:

@@ -16,6 +16,7 @@ from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_python, postgres
 from quorate.bench.systems import celery as celery_system
 from quorate.bench.systems.agent_system import PythonPeer
 from quorate.bench.systems.base import Missing
+from quorate.core.structures.text_table import table_lines
 
 State = Literal["here", "first run", "missing"]
 OURS = "quorate"
@@ -50,14 +51,12 @@ def peers() -> list[PeerStatus]:
 
 def lines(found: list[PeerStatus]) -> list[str]:
     """Format one or two lines for each peer."""
-    width = max(len(one.name) for one in found)
-    rows: list[str] = []
-    for one in found:
-        version = f" {one.version}" if one.version else ""
-        rows.append(f"{one.name:<{width}}  {one.state}{version}")
-        if one.how:
-            rows.append(f"{'':<{width}}  {one.how}")
-    return rows
+    rows: list[tuple[str, str]] = []
+    for peer in found:
+        rows.append((peer.name, f"{peer.state} {peer.version}"))
+        if peer.how:
+            rows.append(("", peer.how))
+    return table_lines(rows)
 
 
 def _checked(name: str, kind: Any) -> PeerStatus:

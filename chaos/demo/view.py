@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import NamedTuple
 
+from quorate.core.structures.text_table import table_lines
+
 Row = Sequence[str]
 FIGURE_LABELS = {
     "acked": "acknowledged writes",
@@ -68,10 +70,8 @@ class View:
 
     def table(self, head: Row, rows: Sequence[Row]) -> None:
         """Show a table after an empty line."""
-        widths = [max(map(len, column)) for column in zip(head, *rows, strict=True)]
-        self.write()
-        for row in (head, ["-" * width for width in widths], *rows):
-            self.write("  ".join(map(str.ljust, row, widths)).rstrip())
+        for line in ("", *table_lines([head, *rows], rule=True)):
+            self.write(line)
 
     def guarantees(self, guarantees: Iterable[Guarantee], examples: Iterable[str] = ()) -> None:
         """Show whether each guarantee held, followed by examples of violations."""

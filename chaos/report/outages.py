@@ -24,6 +24,7 @@ from quorate.chaos.report.costs import MEASURES, Cost, measure_costs
 from quorate.chaos.report.fault_spans import ABSENT, Fault, film
 from quorate.chaos.report.run_data import Call, RunData, calls_of, faults_of
 from quorate.consistency.check.history import History
+from quorate.core.structures.text_table import table_lines
 
 Kind = Literal["write", "read"]
 Period = tuple[float, float]
@@ -289,6 +290,5 @@ def headline(services: Sequence[Service]) -> list[str]:
     """Return the lines of `summaries` for the terminal, or none if there were no calls."""
     lines: list[str] = []
     for table in summaries(services):
-        widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-        lines += ["", *("   ".join(map(str.ljust, row, widths)).rstrip() for row in table)]
+        lines += ["", *table_lines(table, gap=3)]
     return lines[1:]

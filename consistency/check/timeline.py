@@ -6,6 +6,7 @@ from typing import Any, cast
 
 from quorate.consistency.check.history import NEVER, History, Operation
 from quorate.consistency.check.values import Versions, show
+from quorate.core.structures.text_table import table_lines
 
 OPERATIONS_SHOWN_MAX = 40
 BAR_LETTERS_MAX = 60
@@ -90,20 +91,7 @@ def timeline(history: History) -> list[str]:
                 describe(op),
             )
         )
-    widths = [max(len(row[column]) for row in rows) for column in range(4)]
-    lines = [
-        "  "
-        + "  ".join(
-            (
-                row[0].ljust(widths[0]),
-                row[1].rjust(widths[1]),
-                row[2].rjust(widths[2]),
-                row[3].ljust(widths[3]),
-                row[4],
-            )
-        )
-        for row in rows
-    ]
+    lines = [f"  {line}" for line in table_lines(rows, right=(1, 2))]
     more = len(history.operations) - len(shown)
     return [*lines, f"  ... and {more} more"] if more else lines
 

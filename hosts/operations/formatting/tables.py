@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, cast
 
+from quorate.core.structures.text_table import table_lines
 from quorate.hosts.api.partition_view import is_heard
 from quorate.hosts.operations.formatting.escaping import line, word
 
@@ -15,10 +16,7 @@ CONNECTED: dict[object, str] = {True: "connected", False: "not connected"}
 
 def table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     """Format aligned columns. A table without rows still has its header."""
-    cells = [list(header), *([_cell(value) for value in row] for row in rows)]
-    widths = [max(len(row[column]) for row in cells) for column in range(len(header))]
-    lines = ["  ".join(c.ljust(w) for c, w in zip(row, widths, strict=True)) for row in cells]
-    return "\n".join(line.rstrip() for line in lines)
+    return "\n".join(table_lines([header, *([_cell(value) for value in row] for row in rows)]))
 
 
 def _cell(value: object) -> str:
