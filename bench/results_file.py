@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import json
 import math
-import os
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, cast
+
+from quorate.core.storage.atomic_files import write_atomically
 
 SCHEMA = "quorate-bench/1"
 KEYS = ("plan", "machine", "systems", "results", "failed")
@@ -38,14 +38,11 @@ def as_json(result: dict[str, Any]) -> str:
 
 def put_in_place(path: Path, content: str | bytes) -> None:
     """Replace a file atomically. Raises `NotWritten` and keeps the old file on failure."""
-    half = path.with_name(path.name + ".part")
+    data = content.encode() if isinstance(content, str) else content
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        half.write_bytes(content.encode() if isinstance(content, str) else content)
-        os.replace(half, path)
+        write_atomically(path, data, is_report=True)
     except OSError as error:
-        with suppress(OSError):
-            half.unlink()
         raise NotWritten(f"{path} could not be written: {error.strerror}") from error
 
 

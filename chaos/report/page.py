@@ -12,6 +12,7 @@ from quorate.chaos.report.parts import PATTERNS
 from quorate.chaos.report.run_data import RunData, read_folder
 from quorate.chaos.report.time_buckets import grid
 from quorate.chaos.report.timeline_layout import first_example
+from quorate.core.storage.atomic_files import write_atomically
 
 REPORT = "report.html"
 Scheme = Literal["", "light", "dark"]
@@ -101,9 +102,6 @@ def write_report(folder: Path) -> Path:
 
 def save_page(record: RunData, folder: Path) -> Path:
     """Like `write_report`, for a run that has been read already."""
-    text = page(record)
     target = folder / REPORT
-    draft = folder / f".{REPORT}.new"
-    draft.write_text(text, encoding="utf-8", errors="replace")
-    draft.replace(target)
+    write_atomically(target, page(record).encode(errors="replace"), is_report=True)
     return target

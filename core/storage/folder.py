@@ -20,8 +20,9 @@ from lmdb import verify
 
 from quorate.core.errors import CorruptStorage, WrongDataFolder
 from quorate.core.storage import lock_holder
+from quorate.core.storage.atomic_files import write_atomically
 from quorate.core.storage.file_errors import damaged, file_error
-from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
+from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE
 from quorate.core.system import platform
 from quorate.core.system.forks import keep_from_children
 
@@ -110,12 +111,7 @@ def _sync_name(path: Path) -> None:
 
 def write_durably(path: Path, data: bytes) -> None:
     """Replaces `path` atomically: after a crash it holds the old bytes or the new ones."""
-    temporary = path.with_name(path.name + ".new")
-    with new_file(temporary) as file:
-        file.write(data)
-        file.flush()
-        platform.sync_file(file.fileno())
-    temporary.replace(path)
+    write_atomically(path, data)
     sync_folder(path.parent)
 
 

@@ -20,8 +20,8 @@ from typing import Any, Final
 from cryptography import x509
 
 from quorate.core.errors import UsageError
-from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE, new_file
-from quorate.core.system import platform
+from quorate.core.storage.atomic_files import write_atomically
+from quorate.core.storage.permissions import FILE_MODE, FOLDER_MODE
 from quorate.core.wire.ca import Authority, Key, Validity, pem_of
 from quorate.core.wire.x509 import certificates
 from quorate.hosts.operations.formatting.escaping import echo, word
@@ -169,12 +169,8 @@ def _save(folder: Path, id_: str, certificate: x509.Certificate, key: Key | None
 def _write(path: Path, data: bytes, *, secret: bool) -> None:
     """Write a file atomically. A replaced certificate keeps its owner and permissions."""
     path = path.resolve()
-    unfinished = path.with_name(f".{path.name}.{os.urandom(4).hex()}.unfinished")
-    try:
-        with new_file(unfinished) as file:
-            file.write(data)
-            file.flush()
-            platform.sync_file(file.fileno())
+
+    def set_permissions(unfinished: Path) -> None:
         if secret:
             path.touch(FILE_MODE, exist_ok=False)  # Fails if another command created the key first.
         old = path.stat() if path.exists() else None
@@ -182,9 +178,9 @@ def _write(path: Path, data: bytes, *, secret: bool) -> None:
         if old is not None:
             with suppress(PermissionError):
                 os.chown(unfinished, old.st_uid, old.st_gid)
-        unfinished.replace(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
+
+    suffix = f".{os.urandom(4).hex()}.unfinished"
+    write_atomically(path, data, suffix=suffix, before_rename=set_permissions)
 
 
 def _summary(verb: str, folder: Path, rows: list[dict[str, Any]]) -> str:

@@ -95,11 +95,15 @@ def test_a_disk_that_is_full_keeps_the_old_file_and_leaves_no_half_one(
     results_file.write(path, result())
     before = path.read_bytes()
 
-    def full(*_: Any, **__: Any) -> int:
+    def full(half: Path, mode: str) -> None:
+        half.touch()
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(Path, "write_bytes", full)
-    with pytest.raises(results_file.NotWritten, match="No space left"):
+    with (
+        monkeypatch.context() as patch,
+        pytest.raises(results_file.NotWritten, match="No space left"),
+    ):
+        patch.setattr(Path, "open", full)
         results_file.write(path, result(1))
     assert path.read_bytes() == before
     assert [file.name for file in tmp_path.iterdir()] == ["result.json"]

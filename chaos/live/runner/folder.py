@@ -25,6 +25,7 @@ from typing import IO, Any
 from quorate.chaos.live.runner.edn import edn_lines
 from quorate.consistency.check.history import Event, History, Process, merge, pair
 from quorate.consistency.check.jsonl import dump, read
+from quorate.core.storage.atomic_files import write_atomically
 
 UNSAFE = re.compile(r"[^A-Za-z0-9.,+-]+")
 STATE = "lab.json"
@@ -123,10 +124,7 @@ class RunFolder:
 
 
 def _write(path: Path, text: str) -> None:
-    """Write a file atomically."""
-    beside = path.with_name(path.name + ".new")
-    beside.write_text(text, encoding="utf-8")
-    os.replace(beside, path)
+    write_atomically(path, text.encode(), is_report=True)
 
 
 def _point(link: Path, target: Path) -> None:
