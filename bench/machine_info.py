@@ -18,7 +18,7 @@ from typing import Any
 import lmdb
 import psutil
 
-from quorate.bench.load.histogram import Histogram
+from quorate.core.structures.histogram import percentile
 
 LIBRARIES = (
     "pysyncobj",
@@ -100,8 +100,7 @@ def filesystem(folder: Path) -> str | None:
 
 
 def _percentiles(times_ns: list[int], name: str) -> dict[str, Any]:
-    histogram = Histogram.of(times_ns)
-    return {f"{name}_p{p}_us": histogram.percentile(p) / 1000 for p in (50, 99)}
+    return {f"{name}_p{p}_us": percentile(times_ns, p) / 1000 for p in (50, 99)}
 
 
 def _python() -> str:

@@ -19,6 +19,7 @@ from quorate.chaos.demo.view import Row, View
 from quorate.chaos.live.runner.scenario import Scenario
 from quorate.consistency.check.history import History, Operation
 from quorate.core.errors import Timeout
+from quorate.core.structures.histogram import percentile
 
 SHOPS = 300
 BRANCHES = 9
@@ -212,7 +213,7 @@ async def move_scribe(scenario: AgentScenario, lines_per_s: float) -> Record:
         "lines": len(lines),
         "failed": sum(op.outcome != "ok" for op in lines),
         "pause_ms": _ms(max(waits, default=0.0)),
-        "p50_ms": _ms(percentile(waits, 50)),
+        "p50_ms": _ms(percentile(waits or [0.0], 50)),
     }
 
 
@@ -282,13 +283,6 @@ def spread(places: Mapping[str, str]) -> dict[str, int]:
     return dict(sorted(Counter(places.values()).items()))
 
 
-def percentile(values: Sequence[float], percent: float) -> float:
-    """Return the given percentile of `values`, or 0.0 if there are none."""
-    if not values:
-        return 0.0
-    return sorted(values)[min(len(values) - 1, int(len(values) * percent / 100))]
-
-
 def _counts(record: Record) -> str:
     return ", ".join(f"{host} {count}" for host, count in record["spread"].items())
 
@@ -298,7 +292,7 @@ def _latencies(operations: Iterable[Operation]) -> list[float]:
 
 
 def _percentiles(seconds: Sequence[float]) -> dict[str, Any]:
-    return {"p50_ms": _ms(percentile(seconds, 50)), "p99_ms": _ms(percentile(seconds, 99))}
+    return {f"p{percent}_ms": _ms(percentile(seconds or [0.0], percent)) for percent in (50, 99)}
 
 
 def _ms(seconds: float) -> float:

@@ -25,6 +25,7 @@ from quorate.chaos.report.fault_spans import Fault, Frame, film
 from quorate.chaos.report.outages import OUTAGE_MIN_S, Outage, Period, measure
 from quorate.chaos.report.run_data import Call, RunData
 from quorate.consistency.check.verdict import Verdict, Word
+from quorate.core.structures.histogram import percentile
 
 ERROR_CHARS_MAX: Final = 200
 WITHOUT_MAJORITY: Final = ("eventual", "crdt", "local")
@@ -250,7 +251,7 @@ class _Timing:
         reason = (
             f"{fast} of {len(times)} calls ({math.floor(1000 * fast / len(times)) / 10:g}%) did"
         )
-        took_s = times[math.ceil(round(len(times) * wanted / 100, 6)) - 1]
+        took_s = percentile(times, wanted)
         if took_s < math.inf:
             reason += f"; {wanted:g}% took up to {units.seconds(took_s)}"
         if failed:

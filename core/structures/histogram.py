@@ -45,4 +45,5 @@ def percentile(values: Sequence[float], percent: float) -> float:
     """Return the nearest-rank percentile of `values`, or nan if there are none."""
     if not values:
         return math.nan
-    return float(sorted(values)[max(1, math.ceil(len(values) * percent / 100)) - 1])
+    rank = math.ceil(round(len(values) * percent / 100, 6))  # 99.9 is not exact as a float
+    return float(sorted(values)[max(1, rank) - 1])

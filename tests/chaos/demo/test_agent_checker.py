@@ -162,7 +162,6 @@ def test_an_agent_has_recovered_only_when_a_newer_epoch_answers() -> None:
         asyncio.run(Faked(probe=[old]).recovery_times({SHOP: 5}, 0, 1, 0))
 
 
-def test_percentile_returns_the_value_at_the_rank_or_zero_without_values() -> None:
-    assert agents.percentile([], 50) == 0.0
-    assert agents.percentile([3.0, 1.0, 2.0], 50) == 2.0
-    assert agents.percentile([float(n) for n in range(1, 101)], 99) == 100.0
+def test_percentiles_are_nearest_rank_and_zero_without_values() -> None:
+    assert agents._percentiles([]) == {"p50_ms": 0.0, "p99_ms": 0.0}
+    assert agents._percentiles([n / 1000 for n in range(1, 101)]) == {"p50_ms": 50, "p99_ms": 99}

@@ -34,6 +34,7 @@ def test_a_moment_on_a_border_belongs_to_the_bucket_that_begins() -> None:
 
 def test_percentiles_are_values_that_were_measured() -> None:
     assert percentile([5.0], 50) == 5.0
+    assert percentile(range(1, 41_001), 99.9) == 40_959
     assert percentile([1.0, 2.0, 3.0, 4.0], 50) == 2.0
     assert percentile([1.0, 2.0, 3.0, 4.0], 99) == 4.0
     assert percentile([float(n) for n in range(1, 101)], 95) == 95.0
