@@ -19,6 +19,7 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.limits import IDS_MAX
 from quorate.core.machine.timestamped_records import encode_stamped, read_stamped
 from quorate.core.machine.write_batch import EVENT_FIELDS, STORE_PREFIX
+from quorate.core.structures.dicts import totals
 
 NEVER_WRITTEN = 0
 ABSENT_KEYS_MAX = 16_384
@@ -326,4 +327,4 @@ class StrongPlane:
         return applied
 
     def statistics(self) -> dict[str, object]:
-        return {f"{name}_total": count for name, count in self.counts.items()}
+        return totals(self.counts)

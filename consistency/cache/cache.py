@@ -39,6 +39,7 @@ from quorate.core.errors import Timeout
 from quorate.core.group.group import Group
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands
+from quorate.core.structures.dicts import totals
 from quorate.core.system.tasks import end_tasks, shield
 from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
@@ -417,7 +418,7 @@ class Cache(PublicApi):
             "bytes": self._index.size_bytes,
             "computing": len(self._commands.live),
             "outdated_total": self._reader.outdated,
-            **{f"{name}_total": n for name, n in self._counts.items()},
-            **{f"{name}_total": n for name, n in self._computations.counts.items()},
-            **{f"{name}_total": n for name, n in self._watcher.counts.items()},
+            **totals(self._counts),
+            **totals(self._computations.counts),
+            **totals(self._watcher.counts),
         }

@@ -26,6 +26,7 @@ from quorate.core.group import fingerprints
 from quorate.core.group.fingerprints import read_listing
 from quorate.core.group.watch import as_type
 from quorate.core.machine.request_ids import DIGEST_BYTES, is_repeat
+from quorate.core.structures.dicts import totals
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.core.values.typed import UNTYPED, TypeForm, V, check_type
@@ -578,6 +579,6 @@ class EventLog:
         return {
             "strong_version": self._strong.length(),
             "strong_batches": self._strong.batches,
-            **{f"{name}_total": count for name, count in self._counts.items()},
-            **{f"{name}_total": count for name, count in self._fold_runner.counts.items()},
+            **totals(self._counts),
+            **totals(self._fold_runner.counts),
         }

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from quorate.consistency.replica.states import Vector
+from quorate.core.structures.dicts import drop_oldest
 
 PROBES_WAITING_MAX = 64
 
@@ -43,8 +44,7 @@ class Freshness:
         """Start a probe of all members, and return its number."""
         number, self._next_id = self._next_id, self._next_id + 1
         self._asked[number] = self.last_probe_at = self._now()
-        while len(self._asked) > PROBES_WAITING_MAX:
-            del self._asked[next(iter(self._asked))]
+        drop_oldest(self._asked, PROBES_WAITING_MAX)
         return number
 
     def on_heads(self, host: str, number: int, heads: Vector) -> None:

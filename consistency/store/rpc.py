@@ -48,6 +48,7 @@ from quorate.core.group.rpc import answer as answer_request
 from quorate.core.group.signals import NEVER
 from quorate.core.group.space_quota import RETRY_AFTER_S
 from quorate.core.overload_errors import OverloadTimeout
+from quorate.core.structures.dicts import totals
 from quorate.core.values import codec
 from quorate.core.values.value_checks import VALUE_DEPTH_MAX, fits
 
@@ -401,7 +402,7 @@ class StoreRpc:
             )
 
     def statistics(self) -> dict[str, object]:
-        return {f"{name}_total": count for name, count in self._counts.items()}
+        return totals(self._counts)
 
 
 def _needs_owner(core: Keyspace, call: list[Any], wanted: UpdateRequest) -> bool:

@@ -29,6 +29,7 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
+from quorate.core.structures.dicts import totals
 from quorate.core.system.fence import fenced_by
 from quorate.core.system.tasks import cancel_and_wait, retrieve_error, shield
 from quorate.core.telemetry.error_logging import log
@@ -484,7 +485,7 @@ class Leases(PublicApi):
         """
         return {
             "held": len(self._held),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }
 
 

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from quorate.core.errors import LimitExceeded, QuorateError
 from quorate.core.group.failure_rules import Rule
+from quorate.core.structures.dicts import totals
 
 COMMAND_OVERHEAD_BYTES = 24
 """A command's size in a batch apart from its arguments: sequence, operation and list headers."""
@@ -124,4 +125,4 @@ class Counters:
 
     def totals(self) -> dict[str, object]:
         """Return the counters by name, for statistics."""
-        return {f"{name}_total": count for name, count in asdict(self).items()}
+        return totals(asdict(self))

@@ -38,6 +38,7 @@ from quorate.core.overload_errors import (
     BreakerTimeout,
     OverloadTimeout,
 )
+from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import Clock
 from quorate.core.wire.limits import Lane
 
@@ -404,7 +405,7 @@ class PeerRpc:
     def statistics(self) -> dict[str, object]:
         return {
             "pending": len(self._asked),
-            **{f"{name}_total": n for name, n in self._counts.items()},
+            **totals(self._counts),
         }
 
 

@@ -33,3 +33,7 @@ class TaskSet(set[asyncio.Task[Any]]):
         """Cancel all tasks, without waiting for them to end."""
         for task in self:
             task.cancel()
+
+    async def wait(self) -> None:
+        """Wait until the present tasks have ended, and ignore their errors."""
+        await asyncio.gather(*self, return_exceptions=True)

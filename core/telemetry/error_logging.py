@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, Literal, TypeVar, get_args
 
 from quorate.core.errors import AgentError, QuorateError, Unavailable
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.clock import NO_TIMER, Scheduler, Timer
 
 # --------------------------------------------------------------------------------------------------
@@ -79,8 +80,7 @@ class PersistentErrors:
             entry.is_reported = True
             self.total += 1
             self.report(f"{what} keeps failing and will be retried: {entry.error}")
-        if len(self._failing) > FAILING_ITEMS_MAX:
-            del self._failing[next(iter(self._failing))]
+        drop_oldest(self._failing, FAILING_ITEMS_MAX)
 
     def succeeded(self, what: str) -> None:
         """Record that the work named `what` succeeded, or moved to another host."""
@@ -176,8 +176,7 @@ class RepeatFilter:
         key = hash(what)
         last = self._seen_at.pop(key, None)
         self._seen_at[key] = now
-        if len(self._seen_at) > KNOWN_KEYS_MAX:
-            del self._seen_at[next(iter(self._seen_at))]
+        drop_oldest(self._seen_at, KNOWN_KEYS_MAX)
         return last is None or now - last > QUIET_S
 
 
@@ -245,8 +244,7 @@ class FailureLog:
         """Record for the health check that a limit has deleted unhandled messages."""
         self._deletions.pop((what, remedy), None)
         self._deletions[what, remedy] = now
-        if len(self._deletions) > DELETIONS_SHOWN_MAX:
-            del self._deletions[next(iter(self._deletions))]
+        drop_oldest(self._deletions, DELETIONS_SHOWN_MAX)
 
     def recent_deletions(self, now: float) -> list[tuple[str, str]]:
         """Return the text and the remedy of each recent deletion."""

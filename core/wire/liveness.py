@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.core.structures.dicts import drop_oldest
+
 PENDING_PINGS_MAX: Final = 16
 
 
@@ -34,8 +36,7 @@ class PeerLiveness:
         """Record a new ping and return its number."""
         self._number += 1
         self._pending[self._number] = now_s
-        if len(self._pending) > PENDING_PINGS_MAX:
-            del self._pending[next(iter(self._pending))]
+        drop_oldest(self._pending, PENDING_PINGS_MAX)
         return self._number
 
     def on_pong(self, number: int, now_s: float) -> None:

@@ -24,6 +24,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, cast
 
 from quorate.core.errors import LimitExceeded
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 from quorate.core.values import codec
 from quorate.core.wire.frames import ProtocolError
@@ -389,8 +390,7 @@ class Relay:
             return
         if number > newest:
             self._newest_routes[key] = number
-            if len(self._newest_routes) > SENDERS_REMEMBERED_MAX:
-                del self._newest_routes[next(iter(self._newest_routes))]
+            drop_oldest(self._newest_routes, SENDERS_REMEMBERED_MAX)
         self.deliver(sender, message)
 
     def _forward(self, sender: str, target: str, message: Message, lane: Lane) -> None:

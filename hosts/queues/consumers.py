@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import Final, Literal, NamedTuple
 
+from quorate.core.structures.dicts import drop_oldest
+
 Kind = Literal["work", "take", "poll"]
 """`work()`, `take()`, or `take(wait=False)`."""
 KEPT_S: Final[dict[Kind, float]] = {"take": 60.0, "poll": 600.0}
@@ -84,8 +86,7 @@ class ConsumerRegistry:
         """Count a request for a job that has just been made."""
         now, last = self._now(), self._asked.pop((queue, stage), None)
         self._asked[queue, stage] = now, "take" if wait else "poll"
-        if len(self._asked) > CONSUMERS_MAX:
-            del self._asked[next(iter(self._asked))]
+        drop_oldest(self._asked, CONSUMERS_MAX)
         if last is None or now - last[0] >= KEPT_S[last[1]]:
             self.on_change()
 

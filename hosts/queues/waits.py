@@ -18,6 +18,7 @@ from quorate.core.errors import QuorateError, Stopped
 from quorate.core.group.signals import Signal
 from quorate.core.machine.jobs import job_commands
 from quorate.core.machine.jobs.queue import TURN_S, Waiter
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.clock import Timer
 from quorate.core.wire.relay import RELAY
 from quorate.hosts.queues.worker_messages import Report, Turn, View
@@ -135,8 +136,7 @@ class Waits:
         """Return whether this host has yet to deliver a waiter's offer, and count it as done."""
         is_new = self._delivered.pop(id_, None) != waiter.revision
         self._delivered[id_] = waiter.revision
-        if len(self._delivered) > DELIVERIES_KEPT_MAX:
-            del self._delivered[next(iter(self._delivered))]
+        drop_oldest(self._delivered, DELIVERIES_KEPT_MAX)
         return is_new and waiter.host == self._writes.host
 
     def on_present(self, id_: int) -> None:

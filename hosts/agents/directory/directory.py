@@ -15,6 +15,7 @@ from quorate.core.errors import WrongType
 from quorate.core.group.group import Group
 from quorate.core.group.signals import Signal
 from quorate.core.machine.records import AgentRecord
+from quorate.core.structures.dicts import drop_oldest
 from quorate.hosts.agents.directory.hosts import AgentHosts, missing_class
 from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.model.crashes import has_survived
@@ -171,8 +172,7 @@ class Directory:
     def _keep_ended(self, record: AgentRecord) -> None:
         self._ended.pop(record.name, None)
         self._ended[record.name] = record
-        if len(self._ended) > ENDED_RECORDS_MAX:
-            del self._ended[next(iter(self._ended))]
+        drop_oldest(self._ended, ENDED_RECORDS_MAX)
 
     def ended(self, name: str) -> AgentRecord | None:
         """Return the last cached record of an agent that died recently."""

@@ -28,6 +28,7 @@ from quorate.core.errors import LeaseExpired, QuorateError, Refused
 from quorate.core.group.signals import Signal
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
+from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.directory.hosts import (
@@ -439,12 +440,12 @@ class HostLease:
 
     async def wait_stopped(self) -> None:
         """Return when the tasks have ended, after `stop`."""
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {
             "state": self.state,
             "lease": self.lease,
             "remaining_s": round(self.remaining_s, 3),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import QuorateError
+from quorate.core.structures.dicts import totals
 from quorate.hosts.agents.activation.cpu_meter import CpuMeter
 from quorate.hosts.agents.health.memory import weigh
 from quorate.hosts.agents.health.restarts import Restarts
@@ -300,7 +301,7 @@ class HealthMonitor:
         return {
             "watched": len(self._seen),
             "loop_lag_s": round(max(self._lag_s, self._lag_before_s), 4),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
             **self.copies.statistics(),
         }
 

@@ -30,6 +30,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.agent_commands import Bindings
 from quorate.core.group.task_set import TaskSet
+from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.failed_agents import end_pause, last_pause, next_pause
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
@@ -183,16 +184,14 @@ class Restarts:
         self._times.pop(life, None)
         if wait_s is not None:
             self._times[life] = [*times, now]
-            while len(self._times) > BROKEN_AGENTS_KEPT:
-                del self._times[next(iter(self._times))]
+            drop_oldest(self._times, BROKEN_AGENTS_KEPT)
         return wait_s
 
     def _transient_backoff_s(self, activation: Activation) -> float:
         """Return the backoff after an infrastructure failure, which does not count as a restart."""
         life = (activation.name, activation.life)
         times = self._transient_failures[life] = self._transient_failures.get(life, 0) + 1
-        while len(self._transient_failures) > BROKEN_AGENTS_KEPT:
-            del self._transient_failures[next(iter(self._transient_failures))]
+        drop_oldest(self._transient_failures, BROKEN_AGENTS_KEPT)
         return transient_backoff_s(times)
 
     # --- restarting -------------------------------------------------------------------------------
@@ -202,8 +201,7 @@ class Restarts:
         self._waiting[activation.name] = (activation.epoch, why)
         self.reasons.pop(life, None)
         self.reasons[life] = (self._group.clock.wall(), why[:REASON_CHARS_MAX])
-        if len(self.reasons) > BROKEN_AGENTS_KEPT:
-            del self.reasons[next(iter(self.reasons))]
+        drop_oldest(self.reasons, BROKEN_AGENTS_KEPT)
 
     def _later(self, activation: Activation, why: str, wait_s: float, *, fresh: bool) -> None:
         name, epoch = activation.name, activation.epoch
@@ -320,10 +318,10 @@ class Restarts:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {
             "restarts_waiting": len(self._waiting),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }

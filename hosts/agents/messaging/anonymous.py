@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorate.core.errors import Refused, UsageError
 from quorate.core.machine.records import AgentRecord
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.values.codec import decode_marked
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
@@ -53,8 +54,7 @@ class NoState:
 
     async def keep(self, id_: str, value: object, turn: Turn, *_: object) -> None:
         self._answers[id_] = encoded(value, turn.message.method)
-        while len(self._answers) > ANSWERS_MAX:
-            del self._answers[next(iter(self._answers))]
+        drop_oldest(self._answers, ANSWERS_MAX)
 
     def begin(self, turn: Turn) -> Any:
         raise UsageError("an agent without a name has no state to commit")

@@ -24,6 +24,7 @@ from quorate.core.errors import (
     QuorateError,
     Stopped,
 )
+from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.core.structures.histogram import Histogram
 from quorate.core.system.tasks import retrieve_error
 from quorate.core.telemetry.tracing import along, in_use
@@ -516,8 +517,7 @@ class Calls:
         self.guaranteed.sweep()
         self.breakers.sweep(self.now())
         self._notices = {hop: to for hop, to in self._notices.items() if hop[0] in self._pending}
-        while len(self._next_epochs) > MOVED_SENDERS_MAX:
-            del self._next_epochs[next(iter(self._next_epochs))]
+        drop_oldest(self._next_epochs, MOVED_SENDERS_MAX)
 
     # --- shutdown ---------------------------------------------------------------------------------
 
@@ -542,5 +542,5 @@ class Calls:
         await self.guaranteed.wait_stopped()
 
     def statistics(self) -> dict[str, object]:
-        counts = {f"{name}_total": count for name, count in self._counts.items()}
+        counts = totals(self._counts)
         return {**self.router.statistics(), **self.guaranteed.statistics(), **counts}

@@ -557,7 +557,7 @@ class GuaranteedSender:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {"unacknowledged": self._waiting}

@@ -21,6 +21,7 @@ from quorate.core.errors import (
     NotCommitted,
     QuorateError,
 )
+from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.core.values.codec import Malformed
 from quorate.core.wire.frames import ProtocolError
 from quorate.hosts.agents.activation.failed_turns import was_attempt
@@ -469,11 +470,10 @@ class Inbox:
     def sweep(self) -> None:
         """Discard old forwarding information."""
         self.forwards.sweep(self._clock())
-        while len(self._given_back) > GIVEN_BACK_MAX_PAIRS:
-            del self._given_back[next(iter(self._given_back))]
+        drop_oldest(self._given_back, GIVEN_BACK_MAX_PAIRS)
 
     def statistics(self) -> dict[str, object]:
         return {
             "forwards": len(self.forwards),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }

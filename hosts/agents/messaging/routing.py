@@ -33,6 +33,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.overload_errors import MailboxTimeout, OverloadTimeout
+from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.hosts.agents.activation.mailbox import deadline_of
 from quorate.hosts.agents.messaging.outgoing_message import OutgoingMessage
 from quorate.hosts.agents.messaging.proxy_types import start_missing_agent
@@ -551,8 +552,7 @@ class MessageRouter:
             is_needed = self.routes[name].has_tells and self._directory.peek(name) is not None
             if not is_needed or number >= IDLE_ROUTES_MAX:
                 del self.routes[name]
-        while len(self._overtaken) > OVERTAKEN_NAMES_MAX:
-            del self._overtaken[next(iter(self._overtaken))]
+        drop_oldest(self._overtaken, OVERTAKEN_NAMES_MAX)
 
     def end_badly(self, target: str, message: Message, error: QuorateError) -> None:
         if message.ended:
@@ -581,12 +581,12 @@ class MessageRouter:
         self._flushes.stop()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {
             "pending": len(self.pending),
             "held": sum(map(len, self.holds.values())),
             "routes": len(self.routes),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }

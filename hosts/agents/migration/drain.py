@@ -88,7 +88,7 @@ class Drain:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     async def run(self, until: float, *, is_leaving: bool = False) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""

@@ -36,6 +36,7 @@ from quorate.core.errors import (
 )
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
+from quorate.core.structures.dicts import totals
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.migration.quiesce import (
     STREAMS_SHARE,
@@ -403,10 +404,10 @@ class MigrationSource:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {
             "moving": len(self._moving),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }

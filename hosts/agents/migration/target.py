@@ -159,7 +159,7 @@ class MigrationTarget:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {"received_total": self.received}

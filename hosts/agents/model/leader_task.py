@@ -6,7 +6,6 @@ persistent error is logged once.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar
 
@@ -77,4 +76,4 @@ class LeaderTask:
         self._rounds.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._rounds, return_exceptions=True)
+        await self._rounds.wait()

@@ -195,7 +195,7 @@ class OwnerLeases:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
         await self.granted.stop()
 
     def statistics(self) -> dict[str, Any]:

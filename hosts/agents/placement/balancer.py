@@ -19,6 +19,7 @@ from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.group import Group
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.write_batch import OPEN_RUNS
+from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.values import codec
 from quorate.hosts.agents.placement.candidates import Candidates
@@ -111,7 +112,7 @@ class Balancer:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     # --- scheduling -------------------------------------------------------------------------------
 
@@ -280,5 +281,5 @@ class Balancer:
             "cooling": sorted(self._cooling),
             "sulking": len(self._left_alone),
             "moved": dict(self._why),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }

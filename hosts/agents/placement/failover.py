@@ -35,6 +35,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
 from quorate.core.machine.write_batch import AGENT_MESSAGES, OPEN_RUNS
+from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.hosts.agents.directory.directory import BATCH_AGENTS, WANTED
 from quorate.hosts.agents.model.classes import Classes
@@ -451,14 +452,14 @@ class FailoverPlacer:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, Any]:
         return {
             "waiting": self.waiting,
             "leads": self._leads_since is not None,
             "backoff_s": round(self._backoff_s, 3),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }
 
 

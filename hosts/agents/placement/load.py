@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 
 import psutil
 
+from quorate.core.structures.dicts import totals
 from quorate.core.system import platform
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.wire.frames import ProtocolError
@@ -184,7 +185,7 @@ class LoadMeter:
             "lag_s": round(self._lag_s, 4),
             "process_mb": 0.0 if own is None else round(own.process_mb, 1),
             "hosts_known": known,
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }
 
 

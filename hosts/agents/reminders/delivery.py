@@ -19,6 +19,7 @@ from quorate.core.calls.retry import Retry
 from quorate.core.calls.retry_policy import after_failure
 from quorate.core.errors import QuorateError, StorageFull, TooManyCrashes
 from quorate.core.group.task_set import TaskSet
+from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.values.value_checks import writable
 from quorate.hosts.agents.activation.failed_turns import counts
@@ -431,11 +432,11 @@ class Deliveries:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, Any]:
         return {
             "waiting": len(self.schedule),
             "running": self._queue.running,
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }

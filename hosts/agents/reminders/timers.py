@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import Fenced, LimitExceeded, QuorateError, UsageError
+from quorate.core.structures.dicts import totals
 from quorate.core.system import clock
 from quorate.core.telemetry import tracing
 from quorate.core.values.value_checks import zero_if_passed
@@ -197,7 +198,7 @@ class Timers:
     def statistics(self) -> dict[str, Any]:
         return {
             "timers": sum(map(len, self._of.values())),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }
 
 

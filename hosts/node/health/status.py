@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from quorate.core.raft.members import Member
+from quorate.core.structures.dicts import totals
 from quorate.core.structures.histogram import Histogram
 from quorate.core.version import COMMAND_VERSION, VERSION
 from quorate.hosts.agents.model.departure import Phase
@@ -123,7 +124,7 @@ def statistics_of(runtime: Runtime) -> dict[str, Any]:
         "replication": {"peers": runtime.replication.lag()},
         "disk": runtime.disk.statistics() | runtime.compactor.statistics(),
         "lasting": runtime.group.error_log.statistics(),
-        "failed": {f"{kind}_total": n for kind, n in runtime.group.failures.totals.items()},
+        "failed": totals(runtime.group.failures.totals),
         "overload": {
             "lines": {name: line.statistics() for name, line in lines.items()},
             "breaker_refused_total": runtime.agents.parts.calls.breakers.refused,

@@ -16,6 +16,7 @@ from quorate.consistency.merkle import initiator
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import Stopped
 from quorate.core.group.signals import Signal
+from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
 from quorate.hosts.api.partition_view import Links, PartitionEvent, PartitionStatus, PartitionView
 from quorate.hosts.node.partition.reconciliation import (
@@ -370,5 +371,5 @@ class Partition(PublicApi):
             "reports_open": len(self.open_reports),
             "reports_total": self._reports_total,
             "diverged_keys": sum(report.diverged_keys for report in self._reports),
-            **{f"{kind}_total": count for kind, count in self._counts.items()},
+            **totals(self._counts),
         }

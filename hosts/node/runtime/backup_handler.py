@@ -229,4 +229,4 @@ class BackupHandler:
         self._stopped = True
         await asyncio.gather(*(self._end([number]) for number in list(self._served)))
         self._tasks.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
