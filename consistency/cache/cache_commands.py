@@ -27,6 +27,7 @@ from quorate.core.calls.retry import Backoff
 from quorate.core.coordination.leases import Lease, Leases
 from quorate.core.errors import LeaseExpired, QuorateError
 from quorate.core.group.group import Group
+from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.system.tasks import cancel_and_wait, retrieve_error, shield
@@ -56,7 +57,7 @@ class CacheCommands:
         self.lease_s = lease_s
         self._lease: Lease | None = None
         self._granting: asyncio.Task[Lease] | None = None
-        self._releasing: set[asyncio.Task[None]] = set()
+        self._releasing = TaskSet(self._group.own_loop, "cache release")
         self._closed = False
         self.live: set[bytes] = set()
         """IDs of the computations running here. Other flights of this host are released."""
@@ -145,9 +146,7 @@ class CacheCommands:
         self.live.discard(flight.id)
         if self._closed:
             return  # closing releases the lease, which removes the record
-        task = self._group.own_loop.create_task(self._release(key, flight), "cache release")
-        self._releasing.add(task)
-        task.add_done_callback(self._releasing.discard)
+        self._releasing.spawn(self._release(key, flight))
 
     async def _release(self, key: str, flight: Flight) -> None:
         """Retry until the flight is removed, because a live host's lease does not expire."""

@@ -146,12 +146,7 @@ def _ask(commands: Subparsers, name: str, about: str) -> argparse.ArgumentParser
             f"{ADMIN_DEFAULT})"
         ),
     )
-    asking.add_argument(
-        "--ca",
-        type=path_string,
-        metavar="FILE",
-        help="use HTTPS and trust this CA file (PEM; default: $QUORATE_CA)",
-    )
+    _add_path(asking, "--ca", "use HTTPS and trust this CA file (PEM; default: $QUORATE_CA)")
     asking.add_argument("--token", help="the admin API's bearer token (default: $QUORATE_TOKEN)")
     asking.add_argument(
         "--timeout",
@@ -187,12 +182,7 @@ def _host(commands: Subparsers) -> None:
         help="a label for this host (repeatable)",
     )
     host.add_argument("--id", help="the host ID, made of a-z 0-9 . _ -")
-    host.add_argument(
-        "--data",
-        type=path_string,
-        metavar="FOLDER",
-        help="the data folder; each host needs its own",
-    )
+    _add_path(host, "--data", "the data folder; each host needs its own", "FOLDER")
     host.add_argument(
         "--listen",
         metavar="HOST:PORT",
@@ -249,45 +239,23 @@ def _host(commands: Subparsers) -> None:
     )
     secret = host.add_mutually_exclusive_group()
     secret.add_argument("--secret", help="shared secret, for loopback (visible to `ps`)")
-    secret.add_argument(
-        "--secret-file", type=path_string, metavar="FILE", help="read the shared secret from a file"
-    )
-    host.add_argument(
-        "--tls-cert", type=path_string, metavar="FILE", help="this host's certificate (PEM)"
-    )
-    host.add_argument(
-        "--tls-key", type=path_string, metavar="FILE", help="this host's private key (PEM)"
-    )
-    host.add_argument(
-        "--tls-ca",
-        type=path_string,
-        metavar="FILE",
-        help="the CA that signs the peers' certificates (PEM)",
-    )
+    _add_path(secret, "--secret-file", "read the shared secret from a file")
+    _add_path(host, "--tls-cert", "this host's certificate (PEM)")
+    _add_path(host, "--tls-key", "this host's private key (PEM)")
+    _add_path(host, "--tls-ca", "the CA that signs the peers' certificates (PEM)")
     host.add_argument(
         "--admin", metavar="HOST:PORT", help="the address on which to serve the admin API"
     )
     token = host.add_mutually_exclusive_group()
     token.add_argument("--token", help="the admin API's bearer token (visible to `ps`)")
     for role in ("admin", "operate", "application", "read"):
-        (token if role == "admin" else host).add_argument(
+        _add_path(
+            token if role == "admin" else host,
             f"--{role}-token-file",
-            type=path_string,
-            metavar="FILE",
-            help=f"a file with tokens of the role `{role}`",
+            f"a file with tokens of the role `{role}`",
         )
-    host.add_argument(
-        "--admin-tls-cert",
-        type=path_string,
-        metavar="FILE",
-        help="the admin API's certificate (PEM)",
-    )
-    host.add_argument(
-        "--admin-tls-key",
-        type=path_string,
-        metavar="FILE",
-        help="the admin API's private key (PEM)",
-    )
+    _add_path(host, "--admin-tls-cert", "the admin API's certificate (PEM)")
+    _add_path(host, "--admin-tls-key", "the admin API's private key (PEM)")
     host.add_argument(
         "--log-level",
         type=str.lower,
@@ -311,12 +279,12 @@ def _host(commands: Subparsers) -> None:
         default="text",
         help="format of the log on standard error (default: text)",
     )
-    host.add_argument(
-        "--config",
-        type=path_string,
-        metavar="FILE",
-        help="a TOML settings file; command line options override it",
-    )
+    _add_path(host, "--config", "a TOML settings file; command line options override it")
+
+
+def _add_path(options: Any, flag: str, about: str, metavar: str = "FILE") -> None:
+    """Add an option that names a file or a folder to a parser or a group."""
+    options.add_argument(flag, type=path_string, metavar=metavar, help=about)
 
 
 def _chat(commands: Subparsers) -> None:
@@ -326,11 +294,8 @@ def _chat(commands: Subparsers) -> None:
         "--model", help="the model of a new chat, such as anthropic:claude-sonnet-5-5"
     )
     chat.add_argument("--instructions", metavar="TEXT", help="the instructions of a new chat")
-    chat.add_argument(
-        "--data",
-        type=path_string,
-        metavar="FOLDER",
-        help="run a single host in this folder instead of contacting a cluster",
+    _add_path(
+        chat, "--data", "run a single host in this folder instead of contacting a cluster", "FOLDER"
     )
 
 
@@ -380,9 +345,7 @@ def _demo(commands: Subparsers) -> None:
         default=5.0,
         help="seconds of load before the leader is killed (default: 5)",
     )
-    demo.add_argument(
-        "--data", type=path_string, metavar="FOLDER", help="keep the hosts' files here"
-    )
+    _add_path(demo, "--data", "keep the hosts' files here", "FOLDER")
     demo.add_argument(
         "--plain", action="store_true", help="print plain lines instead of the live view"
     )
