@@ -98,7 +98,12 @@ def test_incompatible_code_is_reported(check, cls, reason):
 
 @pytest.mark.parametrize(
     ("cls", "reason"),
-    [("Calls", "calls an agent"), ("Writes", "uses self.state"), ("Activated", "--activate")],
+    [
+        ("Calls", "calls an agent"),
+        ("Writes", "uses self.state"),
+        ("Stops", "stops its agent"),
+        ("Activated", "--activate"),
+    ],
 )
 def test_a_run_that_needs_more_than_the_backup_is_not_checked(check, cls, reason):
     code, report = check(cls)

@@ -110,6 +110,13 @@ class Writes(Order):
         await self.state.put("strong", "changed")
 
 
+class Stops(Order):
+    @quorate.durable
+    async def place(self, item: dict):
+        await self.stop()
+        return await Order.place(self, item)
+
+
 class Activated(Order):
     async def on_activate(self):
         self.shop = await self.state.get("strong")
