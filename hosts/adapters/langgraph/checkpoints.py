@@ -20,7 +20,6 @@ from typing import Any, Final, TypedDict
 from langgraph.checkpoint.base import Checkpoint
 
 from quorate import NotCommitted, Record, Unreadable, UsageError, delete, exists, put
-from quorate.core.structures.dicts import drop_oldest
 from quorate.hosts.adapters.kv_helpers import after_writes
 from quorate.hosts.adapters.langgraph.kv_port import KvPort, batches, digest, segment
 from quorate.hosts.adapters.langgraph.pending_writes import PendingWrites
@@ -199,7 +198,8 @@ class Checkpoints:
         """Cache a checkpoint that is likely to become a parent."""
         with self._lock:
             self._parents[prefix] = stored
-            drop_oldest(self._parents, PARENTS_CACHED_MAX)
+            if len(self._parents) > PARENTS_CACHED_MAX:
+                del self._parents[next(iter(self._parents))]
 
     async def parent(self, thread: str, ns: str, checkpoint_id: str) -> CheckpointRecord | None:
         """Return a checkpoint's record. It may come from the cache, and have been deleted."""
