@@ -24,32 +24,29 @@ from typing import Any, Final
 
 import cbor2
 
-from quorate.core.errors import LimitExceeded, Unreadable, UsageError  # tidy-ok: lowest layer
-from quorate.core.system.clock import fresh_random  # tidy-ok: the mark that tells leftover bytes
-from quorate.core.values.typed import as_plain  # tidy-ok: the half of this file that needs no cbor2
-from quorate.core.values.typed.details import (  # tidy-ok: as above
+from quorate.core.errors import Unreadable, UsageError
+from quorate.core.system.clock import fresh_random
+from quorate.core.values.conversion import Conversion
+from quorate.core.values.typed.details import (
     MarkedValue,
     Reordered,
     UnsetKey,
     with_details,
 )
-from quorate.core.values.typed.exact_types import VISITS_MAX, exact_form  # tidy-ok: as above
-from quorate.core.values.typed.zones import (  # tidy-ok: as above
+from quorate.core.values.typed.zones import (
     find_zone,
     in_zone,
     split_zone,
     without_zones,
     zoned_text,
 )
-from quorate.core.values.value_checks import (  # tidy-ok: the half of this file that needs no cbor2
+from quorate.core.values.value_checks import (
     ENCODED_BYTES_MAX,
     FIXED_SIZE,
     INT_BITS_MAX,
     READ_DEPTH_MAX,
     VALUE_DEPTH_MAX,
     VALUE_ITEMS_MAX,
-    SizeBudget,
-    check_size,
     check_value,
     fits,
     is_odd_time,
@@ -198,21 +195,7 @@ def encode_value(
             return _cbor_dumps(value)
         if isinstance(value, MarkedValue):
             return value.data
-        try:
-            plain = exact_form(value, SizeBudget(VISITS_MAX), depth_max - 1)
-            data = _cbor_dumps(plain)
-            if len(data) <= VALUE_ITEMS_MAX or fits(plain, depth_max - 1):  # a byte for each item
-                return data
-        except Exception as error:  # the walks below are needed
-            if isinstance(error, LimitExceeded):
-                check_size(value, depth_max)
-        with suppress(Exception):  # the general path finds another form, or the reason
-            plain = exact_form(value, SizeBudget(VISITS_MAX))
-            if fits(plain, depth_max - 1):  # a member of an enum counts as a level
-                detailed = with_details(value, plain, keeps_unset)
-                return _cbor_dumps(plain) if detailed is plain else recode(detailed)
-        data = recode(with_details(value, _plain(value, depth_max), keeps_unset))
-        decode_value(data)
+        return _encode_converted(value, depth_max, keeps_unset)
     except Malformed as error:
         raise UsageError(
             f"the value can be encoded but could not be decoded again: {error}"
@@ -222,23 +205,24 @@ def encode_value(
         raise UsageError(f"a string in the value is not valid Unicode: {error}") from error
     except (cbor2.CBORError, TypeError, OverflowError) as error:
         raise UsageError(f"the value cannot be encoded: {error}") from error
-    return data
 
 
-def _plain(value: object, depth_max: int) -> object:
-    """Validate the value, and convert declared types such as dataclasses to plain values."""
-    check_size(value, depth_max)
-    if check_value(value, depth_max):
-        return value
+def _encode_converted(value: object, depth_max: int, keeps_unset: bool) -> bytes:
+    conversion = Conversion(value, depth_max)
+    plain = conversion.convert(value, depth_max - 1)  # a member of an enum counts as a level
+    detailed = with_details(value, plain, keeps_unset) if conversion.may_have_details else plain
     try:
-        made = as_plain(value)
-    except LimitExceeded:
+        data = _cbor_dumps(plain) if conversion.is_exact and detailed is plain else recode(detailed)
+        # Each item takes at least a byte.
+        if (conversion.is_exact and len(data) <= VALUE_ITEMS_MAX) or fits(plain, depth_max - 1):
+            return data
+    except (UsageError, UnicodeEncodeError):
+        check_value(conversion.convert_inexact(value), depth_max)  # this names the invalid part
         raise
-    except (TypeError, ValueError) as error:
-        raise UsageError(f"the value cannot be stored or sent: {error}") from error
-    if not fits(made, depth_max):
-        check_value(made, depth_max)
-    return made
+    if not fits(plain, depth_max):
+        check_value(plain, depth_max)
+    decode_value(data)
+    return data
 
 
 def recode(value: object) -> bytes:

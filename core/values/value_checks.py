@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
-from quorate.core.errors import LimitExceeded, UsageError  # tidy-ok: errors lie below everything
+from quorate.core.errors import LimitExceeded, UsageError
 
 JSON_TYPES: Final[dict[str, tuple[type, ...]]] = {
     "null": (type(None),),

@@ -12,13 +12,14 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Final
+from itertools import product
+from typing import Any, Final, cast
 
 from quorate.core.values.typed.discarded_fields import attributes_by_key
 from quorate.core.values.typed.pydantic_support import json_serialisers
 from quorate.core.values.typed.serialize import flatten, plain_key
 from quorate.core.values.value_checks import (
-    is_model,  # tidy-ok: it classifies values for the codec too
+    is_model,
 )
 
 _NESTED: Final = frozenset((dict, list, tuple))
@@ -56,11 +57,11 @@ def with_details(
     """
     if plain is value or plain.__class__ not in _NESTED:
         return plain
-    result = plain
+    result: Any = plain
     for key, part, item in nested_parts(value, plain):
         if (detailed := with_details(part, item, keeps_unset, reordered)) is not item:
             if result is plain:
-                result = plain.copy()
+                result = cast(Any, plain.copy() if plain.__class__ is dict else list(plain))
             result[key] = detailed
     if plain.__class__ is not dict:
         return result
@@ -142,17 +143,43 @@ def _by_content(values: Iterable[Any], items: dict[Any, Any]) -> dict[Any, Any]:
                 matches[keys.popleft()] = left.pop(at)
             elif form.__class__ is dict:
                 forms.append((at, form))
-    # An item that another version of the class has written agrees in the fields that both have.
+    unmatched = {key: item for key, item in items.items() if key not in matches}
+    return matches | _by_common_fields(
+        [(left[at], form) for at, form in forms if at in left], unmatched
+    )
+
+
+def _by_common_fields(objects: list[tuple[Any, Any]], items: dict[Any, Any]) -> dict[Any, Any]:
+    """Match (object, plain form) pairs to items that another version of the class has written."""
+    by_fields = defaultdict[frozenset[Any], list[Any]](list)
     for key, item in items.items():
-        if key not in matches and item.__class__ is dict:
-            agreeing = [
-                (len(form.keys() & item.keys()), at)
-                for at, form in forms
-                if at in left and all(item.get(name, part) == part for name, part in form.items())
-            ]
-            if agreeing:
-                matches[key] = left.pop(max(agreeing)[1])
+        if item.__class__ is dict:
+            by_fields[frozenset(item)].append(key)
+    shapes = {frozenset(form) for _, form in objects}
+    left = dict(enumerate(objects))
+    matches: dict[Any, Any] = {}
+    for fields, shape in sorted(
+        product(by_fields, shapes), key=lambda pair: -len(pair[0] & pair[1])
+    ):
+        common = list(fields & shape)
+        waiting = defaultdict[object, list[Any]](list)
+        for key in by_fields[fields]:
+            if key not in matches:
+                waiting[_frozen([items[key][name] for name in common])].append(key)
+        for at, (value, form) in list(left.items()):
+            if form.keys() == shape and (keys := waiting[_frozen([form[name] for name in common])]):
+                matches[keys.pop()] = value
+                del left[at]
     return matches
+
+
+def _frozen(plain: Any) -> object:
+    """Return a hashable value that is equal for equal plain values."""
+    if plain.__class__ in (list, tuple):
+        return tuple(map(_frozen, plain))
+    if isinstance(plain, dict):
+        return frozenset(map(_frozen, cast("Any", plain).items()))
+    return plain
 
 
 def without_root(value: Any) -> Any:

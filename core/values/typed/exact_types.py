@@ -26,7 +26,7 @@ import msgspec
 from quorate.core.values.typed import pydantic_support
 from quorate.core.values.typed.round_trip import ATOMS, KEPT
 from quorate.core.values.typed.type_hints import Hint, Scope, class_hints
-from quorate.core.values.value_checks import (  # tidy-ok: the codec's types
+from quorate.core.values.value_checks import (
     SCALARS,
     VALUE_DEPTH_MAX,
     SizeBudget,
@@ -40,36 +40,7 @@ VISITS_MAX: Final = 3
 """How often this path may charge its budget for one item."""
 
 to_builtins = partial(msgspec.to_builtins, builtin_types=KEPT, enc_hook=vars)
-_to_sorted = partial(to_builtins, order="deterministic")
-
-
-def exact_form(value: Any, budget: SizeBudget, levels_left: int | None = None) -> Any:
-    """Return what `as_plain` would, but leave a part as it is if it needs the general path.
-
-    Args:
-        value: Any value. Containers outside of objects keep their order.
-        budget: Is charged for each part that is visited.
-        levels_left: If given, the result has no details, and only its number of items is unchecked.
-
-    Raises:
-        Exception: The value needs the general path, which reports any error.
-    """
-    kind = value.__class__
-    if kind is dict and (levels_left is None or fits(dict.fromkeys(value), levels_left, budget)):
-        return dict(zip(value, exact_form(list(value.values()), budget, levels_left), strict=True))
-    is_sequence = kind is list or kind is tuple
-    column = value if is_sequence else [value]
-    if is_sequence:
-        budget.spend(len(column))
-    below = _below(levels_left)
-    if column and (check := class_check(column[0].__class__, below)):
-        if check(column, budget):
-            return _to_sorted(value)
-        if levels_left is not None and {column[0].__class__}.issuperset(map(type, column)):
-            raise TypeError("an item has failed the check, and would fail it again by itself")
-    if not (is_sequence or levels_left is None or fits(value, levels_left, budget)):
-        raise TypeError("the part needs the codec's checks")
-    return [exact_form(item, budget, below) for item in value] if is_sequence else value
+to_sorted = partial(to_builtins, order="deterministic")
 
 
 def _below(levels_left: int | None) -> int | None:
@@ -174,12 +145,12 @@ def _compile_parts(
         return True
 
     def revalidate(column: list[Any]) -> bool:
-        plain = _to_sorted(column)  # a validator may change its input
+        plain = to_sorted(column)  # a validator may change its input
         back = [pydantic_support.validate(kind, item) for item in plain]
         is_exact = {kind}.issuperset(map(type, back)) and check_objects(
             back, SizeBudget(VISITS_MAX)
         )
-        return is_exact and _to_sorted(back) == plain == _to_sorted(column)
+        return is_exact and to_sorted(back) == plain == to_sorted(column)
 
     if is_validated:
         return lambda column, budget: check_objects(column, budget) and revalidate(column)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import cProfile
+import dataclasses
+import pstats
 from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import PurePosixPath
@@ -15,7 +18,7 @@ from hypothesis import strategies as st
 
 from quorate.consistency.crdt.values import element_bytes
 from quorate.core.values import codec, typed
-from quorate.core.values.typed.details import MarkedValue, unmarked
+from quorate.core.values.typed.details import MarkedValue, nested_parts, unmarked
 from quorate.hosts.runs.call_scopes import content_of
 
 MARK_BYTES = b"z\0\0\0\1a\xbb\0\0\0\0"
@@ -239,3 +242,17 @@ def test_a_field_that_the_reader_requires_is_set():
     assert type(decoded) is MarkedValue
     located = typed.read(decoded, Located, "it")
     assert (located.model_fields_set, located.area) == ({"city"}, 416.0)
+
+
+def test_a_set_of_an_older_class_is_matched_in_linear_time():
+    newer = dataclasses.make_dataclass("Tag", [("name", str), ("colour", str)], frozen=True)
+
+    def calls_for(count):
+        members = {newer(str(number), "red") for number in range(count)}
+        stored = [{"name": str(number), "size": 1} for number in range(count)]
+        with cProfile.Profile() as profile:
+            parts = nested_parts(members, stored)
+        assert [member.name for _, member, _ in parts] == [item["name"] for item in stored]
+        return pstats.Stats(profile).total_calls
+
+    assert calls_for(400) < 5 * calls_for(100)

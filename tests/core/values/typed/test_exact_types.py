@@ -18,7 +18,8 @@ from hypothesis import strategies as st
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, PlainSerializer
 
 from quorate.core.errors import UsageError
-from quorate.core.values import codec, typed, value_checks
+from quorate.core.values import codec, conversion, typed, value_checks
+from quorate.core.values.conversion import Conversion
 from quorate.core.values.typed import deserialize, exact_types
 from tests.amounts import amount
 
@@ -126,7 +127,7 @@ def typed_value(rng, depth):
 @contextmanager
 def general_path():
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(codec, "exact_form", lambda *_: object())
+        patch.setattr(Conversion, "convert", lambda self, part, _: self.convert_inexact(part))
         patch.setattr(typed, "exact_check", lambda _: None)
         patch.setattr(deserialize, "class_check", lambda _: None)
         patch.setattr(typed, "_reader_of_type", typed._cached_reader.__wrapped__)
@@ -176,11 +177,11 @@ def test_both_paths_agree(rng, depth):
     ids=["leaves", "depth", "dict order", "unset fields"],
 )
 def test_a_skipped_walk_is_caught(monkeypatch, name, bug):
-    monkeypatch.setattr(exact_types, "class_check", exact_types.class_check.__wrapped__)
+    monkeypatch.setattr(conversion, "class_check", exact_types.class_check.__wrapped__)
     monkeypatch.setattr(f"quorate.core.values.typed.{name}", bug, raising=False)
     with pytest.raises(AssertionError):
         for seed in range(2000):
-            assert_paths_agree(*typed_value(random.Random(seed), 2))
+            assert_paths_agree(*typed_value(random.Random(seed), 2 + seed % 2))
 
 
 def test_too_many_items_are_refused(monkeypatch):

@@ -1,0 +1,82 @@
+"""Converts a user's value to its plain form in one walk."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.values.typed import as_plain
+from quorate.core.values.typed.exact_types import VISITS_MAX, class_check, to_sorted
+from quorate.core.values.value_checks import SizeBudget, check_size, check_value, fits
+
+_CONTAINER = object()
+_INEXACT = object()
+
+
+class Conversion:
+    """The conversion of one value.
+
+    The walk descends through lists and dicts, which keep their order. msgspec takes apart each
+    part whose types are exact (`typed/exact_types.py`), and `as_plain` takes apart the others.
+    """
+
+    def __init__(self, value: object, depth_max: int) -> None:
+        self._value = value
+        self._depth_max = depth_max
+        self._budget = SizeBudget(VISITS_MAX)
+        self._is_plain: bool | None = None
+        self.may_have_details = False
+        self.is_exact = True
+        """Whether the codec accepts the plain form, unless that has too many items."""
+
+    def convert(self, part: Any, levels_left: int) -> Any:
+        """Return the plain form of a part. Raises `UsageError`."""
+        if self._is_plain:
+            return part
+        try:
+            plain = self._exact_form(part, levels_left)
+        except Exception:  # `convert_inexact` finds another form, or the reason
+            plain = _INEXACT
+        if plain is _INEXACT:
+            return self.convert_inexact(part)
+        if plain is not _CONTAINER:
+            return plain
+        if part.__class__ is dict:
+            return dict(zip(part, self.convert(list(part.values()), levels_left), strict=True))
+        return [self.convert(item, levels_left - 1) for item in part]
+
+    def _exact_form(self, part: Any, levels_left: int) -> Any:
+        """Return the plain form, `_CONTAINER` if the walk must descend, or `_INEXACT`."""
+        kind, budget = part.__class__, self._budget
+        if levels_left < 2:  # a long int takes a level
+            return _INEXACT
+        if kind is dict:
+            return _CONTAINER if fits(dict.fromkeys(part), levels_left, budget) else _INEXACT
+        is_sequence = kind is list or kind is tuple
+        column = part if is_sequence else [part]
+        budget.spend(len(column))
+        if not column:
+            return part
+        first = column[0].__class__
+        if (check := class_check(first, levels_left - 1)) and check(column, budget):
+            return to_sorted(part)
+        if (check := class_check(first)) and check(column, budget):
+            self.may_have_details = True
+            return plain if fits(plain := to_sorted(part), levels_left, budget) else _INEXACT
+        if is_sequence:
+            return _CONTAINER
+        return part if fits(part, levels_left, budget) else _INEXACT
+
+    def convert_inexact(self, part: object) -> object:
+        """Convert a part of any types. Raises `UsageError` with the path of an invalid part."""
+        self.is_exact = False
+        self.may_have_details = True
+        if self._is_plain is None:  # this also bounds the rest of the walk
+            check_size(self._value, self._depth_max)
+            self._is_plain = check_value(self._value, self._depth_max)
+        try:
+            return part if self._is_plain else as_plain(part)
+        except LimitExceeded:
+            raise
+        except (TypeError, ValueError) as error:
+            raise UsageError(f"the value cannot be stored or sent: {error}") from error
