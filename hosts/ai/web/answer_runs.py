@@ -21,8 +21,9 @@ from quorate.hosts.ai import files
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import log
 from quorate.hosts.ai.question_ids import digest, key_of
-from quorate.hosts.ai.web import history
-from quorate.hosts.ai.web.history import ATTEMPTS_MAX, KEPT, PENDING, key_of_message, pending
+from quorate.hosts.ai.web import history, history_messages
+from quorate.hosts.ai.web.history import ATTEMPTS_MAX, pending
+from quorate.hosts.ai.web.message_ids import KEPT, PENDING, key_of_message
 from quorate.hosts.ai.web.protocol import ChatPost, Json, Protocol
 from quorate.hosts.runs.rows import OVER
 from quorate.hosts.runs.run import Run
@@ -159,7 +160,7 @@ async def _shows_edit(chat: Chat, posted: ChatPost, protocol: type[Protocol]) ->
     *before, own = _questions(posted.shown)
     if not before or own[0] in (key for key, _ in before):
         return False
-    stored = _questions(await history.render(await history.read(chat), protocol))
+    stored = _questions(await history_messages.render(await history.read(chat), protocol))
     return any(earlier == before[-1] and key == own[0] for earlier, (key, _) in pairwise(stored))
 
 

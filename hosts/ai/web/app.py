@@ -27,7 +27,7 @@ from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageErro
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import public_text
 from quorate.hosts.ai.question_ids import digest
-from quorate.hosts.ai.web import answer_runs, history
+from quorate.hosts.ai.web import answer_runs, history, history_messages
 from quorate.hosts.ai.web.answer_runs import own_run, runs_of
 from quorate.hosts.ai.web.changes import changes
 from quorate.hosts.ai.web.history import ATTEMPTS_MAX
@@ -143,7 +143,7 @@ class ChatApp:
 
     async def _messages(self, request: Request) -> Response:
         chat = await self._chat(request, request.path_params["id"])
-        messages = await history.render(await history.read(chat), self._protocol)
+        messages = await history_messages.render(await history.read(chat), self._protocol)
         return JSONResponse(messages, headers={"Cache-Control": "no-store"})
 
     async def _changes(self, request: Request) -> Response:
@@ -236,7 +236,7 @@ class ChatApp:
             if posted is not None and sum(one["role"] == "user" for one in posted.shown) > 1:
                 return posted.shown, True
             exchanges = await history.read(chat)
-            messages = await history.render(exchanges, self._protocol, until=run.id)
+            messages = await history_messages.render(exchanges, self._protocol, until=run.id)
             if posted is not None and all(exchange.run != run.id for exchange in exchanges):
                 messages.append(posted.message)
             return messages, len(messages) == 1

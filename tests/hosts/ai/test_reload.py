@@ -17,7 +17,7 @@ from quorate.hosts.ai.conversation import messages_of
 from quorate.hosts.ai.partial_answer import STOPPED
 from quorate.hosts.ai.question_ids import by_question
 from quorate.hosts.ai.transcript import Transcript
-from quorate.hosts.ai.web import history
+from quorate.hosts.ai.web import history_messages
 from quorate.hosts.ai.web.protocol import SseId
 from quorate.hosts.ai.web.writer import Writer
 from tests.hosts.ai import drawn_answers, npm_pages
@@ -242,11 +242,11 @@ def test_a_late_stop_that_only_the_live_page_shows_is_noticed(node, monkeypatch)
 
 
 def test_a_history_that_loses_a_message_is_noticed(node, monkeypatch):
-    render = history.render
+    render = history_messages.render
 
     async def without_first_message(*args, **kwargs):
         return (await render(*args, **kwargs))[1:]
 
-    monkeypatch.setattr(history, "render", without_first_message)
+    monkeypatch.setattr(history_messages, "render", without_first_message)
     with pytest.raises(AssertionError, match="differs"):
         run_scenario(converse(node, "vercel-ai", 0))
