@@ -65,7 +65,7 @@ def tell_children(on_forked: Callable[[], None]) -> None:
 
 def keep_loop_from_children(loop: asyncio.AbstractEventLoop) -> None:
     """Give future forked children their own copy of the loop's selector, as uvloop does itself."""
-    selector = getattr(loop, "_selector", None)
+    selector = getattr(loop, "_selector", None)  # no public name; see `test_private_names.py`
     if selector is not None and platform.is_shared_by_fork(selector):
         _parent.selectors.add(selector)
 

@@ -2,11 +2,14 @@
 
 import asyncio
 import json
+from operator import attrgetter
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
+from pydantic_ai.models.anthropic import AnthropicModel
 from pydantic_ai.models.openai import OpenAIChatModel
+from pydantic_ai.providers.anthropic import AnthropicProvider
 from pydantic_ai.providers.openai import OpenAIProvider
 
 import quorate
@@ -57,3 +60,13 @@ async def test_only_a_stream_without_keepalives_is_abandoned(case, monkeypatch):
             reply = await cluster.hosts["a"].agents.get(Patient, "chat").say("Count")
     assert reply.output == "one two"
     assert len(requests) == (1 if case == "keepalives" else 2)
+
+
+@pytest.mark.parametrize(
+    ("model", "provider"), [(OpenAIChatModel, OpenAIProvider), (AnthropicModel, AnthropicProvider)]
+)
+def test_a_model_has_its_http_client_under_the_private_name(model, provider):
+    client = attrgetter(stream_timeout.HTTP_CLIENT_PATHS[0])(
+        model("any", provider=provider(api_key="unused"))
+    )
+    assert "response" in client.event_hooks

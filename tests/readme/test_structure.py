@@ -23,7 +23,7 @@ def test_the_guides_can_be_read_in_an_afternoon():
 def test_the_manual_stays_within_its_word_limits():
     words = {page_id(page): len(page.read_text().split()) for page in PAGES}
     assert words["internals-formats"] <= 5_000
-    assert sum(words.values()) - words["README"] <= 137_000
+    assert sum(words.values()) - words["README"] <= 90_000
 
 
 @pytest.mark.parametrize("page", [p for p in GUIDES if p.stem != "comparison"], ids=page_id)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_origin
 
-from quorate.core.errors import UsageError, WrongType  # tidy-ok: errors lie below everything
+from quorate.core.errors import UsageError, WrongType
 from quorate.core.values.typed import deserialize
 from quorate.core.values.typed.compiler import Compiler
 from quorate.core.values.typed.details import MarkedValue, restore_unset, unmarked, with_details
@@ -22,7 +22,7 @@ from quorate.core.values.typed.round_trip import Tolerance, difference
 from quorate.core.values.typed.serialize import Inspect, flatten
 from quorate.core.values.typed.type_hints import Hint, Scope
 from quorate.core.values.typed.unread_fields import UnreadFields, unread_fields
-from quorate.core.values.value_checks import (  # tidy-ok: it classifies values for the codec too
+from quorate.core.values.value_checks import (
     SizeBudget,
     check_size,
     is_plain,

@@ -23,11 +23,12 @@ from quorate.core.values.typed.type_hints import (
     bound,
     class_hints,
     deferred,
+    is_special_form,
     scope_of,
 )
 from quorate.core.values.typed.zones import with_zoned_times
 from quorate.core.values.value_checks import (
-    is_pydantic,  # tidy-ok: it classifies values for the codec too
+    is_pydantic,
 )
 
 _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
@@ -85,7 +86,7 @@ class Compiler:
             return deserialize.native(None)
         if origin is Annotated:
             return self._annotated(arguments, scope)
-        if arguments and getattr(origin, "_name", None) in _QUALIFIERS:
+        if is_special_form(annotation, *_QUALIFIERS):
             return self.compile(Hint(arguments[0], scope))
         if origin is typing.Union or origin is UnionType:
             return self._union(arguments, scope)
@@ -210,10 +211,10 @@ class Compiler:
     def _typed_dict(self, kind: Any, hints: dict[str, Hint]) -> Read:
         required = set[str](kind.__required_keys__)
         for name, hint in hints.items():  # `typing` misses these in annotations that are strings
-            qualifier = getattr(get_origin(hint.evaluated().annotation), "_name", None)
-            if qualifier == "NotRequired":
+            annotation = hint.evaluated().annotation
+            if is_special_form(annotation, "NotRequired"):
                 required.discard(name)
-            elif qualifier == "Required":
+            elif is_special_form(annotation, "Required"):
                 required.add(name)
         items = {name: self.compile(hint) for name, hint in hints.items()}
         return deserialize.typed_dict(items, sorted(required))

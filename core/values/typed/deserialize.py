@@ -15,7 +15,7 @@ from quorate.core.values.typed.exact_types import class_check
 from quorate.core.values.typed.round_trip import KEPT
 from quorate.core.values.typed.serialize import flatten, is_same, read_pydantic
 from quorate.core.values.value_checks import (
-    is_model,  # tidy-ok: it classifies values for the codec too
+    is_model,
 )
 
 Memo = dict[tuple[int, int], tuple[object, Any]]

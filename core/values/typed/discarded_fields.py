@@ -19,7 +19,7 @@ from quorate.core.values.typed.exact_types import to_builtins
 from quorate.core.values.typed.round_trip import Tolerance, difference
 from quorate.core.values.typed.serialize import flatten, is_same
 from quorate.core.values.value_checks import (
-    is_model,  # tidy-ok: it classifies values for the codec too
+    is_model,
 )
 
 UNKNOWN_FIELDS_MAX: Final = 100

@@ -10,7 +10,7 @@ from functools import lru_cache, partial
 from typing import Any, Final
 
 from quorate.core.values.value_checks import (
-    is_model,  # tidy-ok: it classifies values for the codec too
+    is_model,
 )
 
 _DUMP_OPTIONS: Final[tuple[dict[str, Any], ...]] = tuple(

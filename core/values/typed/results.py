@@ -17,11 +17,11 @@ from types import CodeType, FunctionType
 from typing import Any, Final, get_origin
 from weakref import WeakKeyDictionary
 
-from quorate.core.errors import UsageError  # tidy-ok: errors lie below everything
+from quorate.core.errors import UsageError
 from quorate.core.values import typed
 from quorate.core.values.typed.type_hints import Hint, annotations_of, function_hints, underlying
 from quorate.core.values.value_checks import (
-    is_plain,  # tidy-ok: it classifies values for the codec too
+    is_plain,
 )
 
 ANSWER: Final = "__quorate_answer__"

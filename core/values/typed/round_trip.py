@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
 from quorate.core.values.typed import pydantic_support
-from quorate.core.values.value_checks import (  # tidy-ok: it classifies values for the codec
+from quorate.core.values.value_checks import (
     SCALARS,
     is_model,
 )

@@ -15,11 +15,11 @@ from typing import Any, Final
 
 import msgspec
 
-from quorate.core.errors import LimitExceeded  # tidy-ok: errors lie below everything
+from quorate.core.errors import LimitExceeded
 from quorate.core.values.typed import pydantic_support
 from quorate.core.values.typed.round_trip import ATOMS, Tolerance, class_of, difference
 from quorate.core.values.typed.zones import keeping_zones, with_zoned_times, zoned_text
-from quorate.core.values.value_checks import (  # tidy-ok: it classifies values for the codec too
+from quorate.core.values.value_checks import (
     check_value,
     has_naive_time,
     is_model,

@@ -259,3 +259,12 @@ def function_hints(function: Any, owner: type[Any] | None = None) -> dict[str, H
             local[name] = cell.cell_contents
     scope = replace(scope, module=inner.__globals__, local=local)
     return {name: Hint(annotation, scope) for name, annotation in annotations.items()}
+
+
+def is_special_form(annotation: object, *names: str) -> bool:
+    """Return whether the annotation is `NAME[...]`, from `typing` or `typing_extensions`."""
+    modules = typing, sys.modules.get("typing_extensions")
+    origin = get_origin(annotation)
+    return origin is not None and any(
+        origin is getattr(module, name, None) for module in modules for name in names
+    )

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from quorate.core.errors import UsageError  # tidy-ok: errors lie below everything
+from quorate.core.errors import UsageError
 from quorate.core.values.typed.details import nested_parts, without_root
 from quorate.core.values.typed.discarded_fields import CompletedRead, attributes_by_key
 from quorate.core.values.typed.exact_types import to_builtins

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from quorate.core.values.value_checks import (
-    zone_name,  # tidy-ok: it classifies values for the codec too
+    zone_name,
 )
 
 _MARK: Final = "00009557"

@@ -9,13 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, get_origin
+from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import UsageError
 from quorate.core.values import typed
 from quorate.core.values.typed.details import restore_unset, unmarked
 from quorate.core.values.typed.results import check_result, result_reader
-from quorate.core.values.typed.type_hints import Hint, call_signature, function_hints
+from quorate.core.values.typed.type_hints import (
+    Hint,
+    call_signature,
+    function_hints,
+    is_special_form,
+)
 from quorate.core.values.value_checks import is_plain
 from quorate.hosts.agents.model.envelope import MarkedArgs
 
@@ -145,7 +150,7 @@ def signature_of(
 
 def _reader_of_rest(hint: Hint, container: Callable[[Any], Any]) -> typed.Reader | None:
     annotation, scope = hint = hint.evaluated()
-    if getattr(get_origin(annotation), "_name", None) == "Unpack":
+    if is_special_form(annotation, "Unpack"):
         return typed.reader(hint.argument(0))
     is_starred = getattr(annotation, "__unpacked__", False)  # `*args: *tuple[int, Card]`
     return typed.reader(Hint(annotation if is_starred else container(annotation), scope))
