@@ -12,13 +12,14 @@ from tests.hosts.client.cluster_support import hosts, ports, scenario
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
-MODULES_MAX = {"async": 180, "sync": 190}
-"""All the features of a client take about 490."""
+MODULES_MAX = {"async": 164, "sync": 174}
+"""Without packages, which have no code. All the features of a client take about 450."""
 PROGRAM = """
 import asyncio, sys, quorate
 
 def loaded():
-    return {name for name in sys.modules if name.startswith("quorate")}
+    names = [name for name in sys.modules if name.startswith("quorate")]
+    return {name for name in names if not hasattr(sys.modules[name], "__path__")}
 
 async def use_features(client):
     assert (await client.kv.get_record("colour")).value == "green"
