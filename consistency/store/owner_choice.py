@@ -84,11 +84,10 @@ async def wait_for_answer(
         try:
             return await first_answer(plane, owners(), read)
         except NotCommitted as error:
-            again_at = plane.clock.monotonic() + CHECK_EVERY_S
-            if type(error) is not NotCommitted or not owners() or again_at + CHECK_EVERY_S > until:
+            has_time = plane.left(until) > 2 * CHECK_EVERY_S  # for the pause and another attempt
+            if type(error) is not NotCommitted or not owners() or not has_time:
                 raise
-        await plane.notification.wait(again_at)
-        plane.check()
+        await plane.pause(CHECK_EVERY_S, until)
 
 
 async def answering_owner(

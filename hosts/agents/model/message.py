@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from sys import getsizeof
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import QuorateError
-from quorate.hosts.agents.model.method_latency import Timing
+
+if TYPE_CHECKING:
+    from quorate.hosts.agents.model.method_latency import Timing
 
 WAITING_BYTES_MAX: Final = 256 << 20
 """The limit of each place where messages wait, such as a mailbox."""
