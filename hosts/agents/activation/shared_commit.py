@@ -278,14 +278,10 @@ class SharedCommit:
         activation.outbox.drain()  # first, or a caller with a reply could overtake those messages
         for turn, (ok, value) in self.outcomes.items():
             turn.advance(ENDED)
-            buffer = cast(TurnBuffer, turn.buffer)
-            if error is not None:
-                has_writes = ok and buffer.has_writes
+            if error is None:
+                activation.reply(turn.message, ok, value)
+            else:
+                has_writes = ok and cast(TurnBuffer, turn.buffer).has_writes
                 turn.stopped = copy(error if has_writes else self.error)
                 activation.reply(turn.message, False, label_error(turn, turn.stopped))
-                continue
-            if ok:
-                own = {"asked": buffer.receipt.asked, "level": buffer.weakest or "strong"}
-                vars(buffer.receipt).update(vars(self.buffer.receipt), **own)
-            activation.reply(turn.message, ok, value)
         self.outcomes = {}  # the turns refer back to this object

@@ -6,6 +6,7 @@ key. A turn reads its own writes.
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -18,6 +19,7 @@ from quorate.consistency.crdt.limits import AMOUNT_BITS_MAX, SET_ELEMENTS_MAX
 from quorate.consistency.crdt.sets import Elements
 from quorate.consistency.replica.local_writes import REMOVALS
 from quorate.consistency.replica.states import CrdtState, KeyState
+from quorate.consistency.store.receipts import TokenIssuer
 from quorate.consistency.store.session import Session
 from quorate.core.errors import LimitExceeded, OutcomeUnknown, UsageError, WrongType
 from quorate.core.machine.large_values import REFERENCE_BYTES
@@ -217,7 +219,7 @@ LOCAL_BYTES_MAX: Final = 896 * 1024
 
 Row = tuple[str, str, bytes | None]
 """(namespace, key, value)"""
-Commit = Callable[["TurnBuffer", float, list[list[Any]]], Awaitable[TurnReceipt]]
+Commit = Callable[["TurnBuffer", float, list[list[Any]]], Awaitable[None]]
 
 
 @dataclass(eq=False, slots=True)
@@ -242,6 +244,8 @@ class TurnBuffer:
     wait_for = 1
     durable = False
     """Whether a local update must be on disk before the reply is sent."""
+    asked = ""
+    """The strongest level that a write has requested."""
     weakest = ""
     done = False
     """Whether the turn has committed or rolled back, so that no more writes are accepted."""
@@ -259,18 +263,22 @@ class TurnBuffer:
     commits_alone = False
     """Whether the turn has used versions or weak events, which count on a commit of its own."""
     _dots: Dots | None = None
+    _receipt: TurnReceipt | None = None
+    _handed_out: weakref.ref[TurnReceipt] | None = None
 
     def __init__(
         self,
         commit: Commit,
-        receipt: TurnReceipt,
+        minting: TokenIssuer,
+        epoch: int,
         new_dots: Callable[[], Dots],
         limits: StrongLimits,
     ) -> None:
         self.limits = limits
         self._commit = commit
         self._new_dots = new_dots
-        self.receipt = receipt
+        self._minting = minting
+        self._epoch = epoch
         self.strong: dict[str, bytes | None] = {}
         """Keys include the agent's prefix. None deletes the key."""
         self.rows: list[Row] = []
@@ -283,6 +291,24 @@ class TurnBuffer:
         self.notes: dict[tuple[str, str], bytes | None] = {}
         self.undo: list[Callable[[], object]] = []
         """The callbacks that undo the turn's changes to `state.local`."""
+
+    @property
+    def receipt(self) -> TurnReceipt:
+        """The receipt to hand out for a write."""
+        receipt = self._receipt
+        if receipt is None:
+            receipt = self._receipt = TurnReceipt(self._minting, self._epoch)
+            self._handed_out = weakref.ref(receipt)
+        receipt.asked = self.asked
+        return receipt
+
+    def kept_receipt(self) -> TurnReceipt | None:
+        """After the last write, return the receipt if the agent can still read it.
+
+        A receipt that is freed late costs only a commit of the turn's own.
+        """
+        self._receipt = None
+        return self._handed_out and self._handed_out()
 
     @property
     def dots(self) -> Dots:
@@ -298,7 +324,7 @@ class TurnBuffer:
     @property
     def has_strong(self) -> bool:
         """Whether it needs the Raft group. A strong CRDT update goes there as a redo record."""
-        return self.receipt.asked == "strong" or bool(self.rows)
+        return self.asked == "strong" or bool(self.rows)
 
     @property
     def is_redo_enough(self) -> bool:
@@ -331,7 +357,8 @@ class TurnBuffer:
             self.puts[key] = value
             self.local_bytes += size_bytes
         self.stamps.pop(key, None)
-        return self._asked(asked)
+        self._record(asked)
+        return self.receipt
 
     def put_any_size(self, key: str, value: bytes | None, asked: WriteSpec) -> TurnReceipt:
         """Like `put`, but a strong value that does not fit the commit becomes a large value."""
@@ -385,7 +412,8 @@ class TurnBuffer:
         self.op_bytes += 0 if op in REMOVALS else size_bytes
         self.drafts[key] = draft
         self.durable = self.durable or asked.durable
-        return self._asked(asked)
+        self._record(asked)
+        return self.receipt
 
     def tell(self, key: str, message: bytes, namespace: str = AGENT_MESSAGES) -> None:
         """Add a message for an agent or a topic to the commit. Raises `LimitExceeded`."""
@@ -458,8 +486,8 @@ class TurnBuffer:
 
     def absorb(self, later: TurnBuffer) -> None:
         """Add the writes of a later turn, for which `Committer.can_share` is true."""
-        for level in filter(None, (later.weakest, later.receipt.asked)):
-            self._asked(WriteSpec(level, durable=later.durable))  # pyright: ignore[reportArgumentType]
+        for level in filter(None, (later.weakest, later.asked)):
+            self._record(WriteSpec(level, durable=later.durable))  # pyright: ignore[reportArgumentType]
         for key in later.strong:
             self.puts.pop(key, None)
         self.strong |= later.strong
@@ -513,11 +541,11 @@ class TurnBuffer:
                 'consistency="strong"'
             )
 
-    def _asked(self, asked: WriteSpec) -> TurnReceipt:
-        receipt, level = self.receipt, asked.level
-        if level != receipt.asked:
-            if LEVELS[level] > LEVELS.get(receipt.asked, 0):
-                receipt.asked = level
+    def _record(self, asked: WriteSpec) -> None:
+        level = asked.level
+        if level != self.asked:
+            if LEVELS[level] > LEVELS.get(self.asked, 0):
+                self.asked = level
             if not self.weakest or LEVELS[level] < LEVELS[self.weakest]:
                 self.weakest = level
         if level != "strong":
@@ -526,7 +554,6 @@ class TurnBuffer:
                 self.wait_for = asked.wait_for
         if asked.session is not None and asked.session not in self.sessions:
             self.sessions = (*self.sessions, asked.session)
-        return receipt
 
     # --- reading what was written -----------------------------------------------------------------
 
@@ -546,7 +573,7 @@ class TurnBuffer:
 
     # --- commit and rollback ----------------------------------------------------------------------
 
-    async def commit(self, deadline: float, marks: list[list[Any]]) -> TurnReceipt:
+    async def commit(self, deadline: float, marks: list[list[Any]]) -> None:
         """Commit all writes and `marks` atomically. `deadline` is in monotonic seconds.
 
         After `LimitExceeded`, `Fenced` or `NoQuorum`, nothing was written. After `OutcomeUnknown`,
@@ -562,7 +589,7 @@ class TurnBuffer:
             for one in self.outgoing:
                 if one.prepare is not None:
                     await one.prepare(self)
-            receipt = await self._commit(self, deadline, marks)
+            await self._commit(self, deadline, marks)
         except Exception as error:
             if self.has_effect and getattr(error, "outcome", "not_applied") == "not_applied":
                 raise OutcomeUnknown(
@@ -571,7 +598,6 @@ class TurnBuffer:
             raise
         for one in self.outgoing:
             one.on_committed()
-        return receipt
 
     def rollback(self) -> None:
         """Discard the writes. This does not affect a commit whose outcome is unknown."""

@@ -18,7 +18,6 @@ turn. After the first write, no error has the outcome `not_applied`.
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Final
@@ -49,7 +48,6 @@ from quorate.hosts.agents.state.local_commit import apply_quickly
 from quorate.hosts.agents.state.markers import REDO_ENTRIES_MAX
 from quorate.hosts.agents.state.progress import Progress
 from quorate.hosts.agents.state.reads import out_of_reach
-from quorate.hosts.agents.state.receipts import TurnReceipt
 from quorate.hosts.agents.state.redo import plan_redo
 from quorate.hosts.agents.state.unknown_commits import CommitResolver
 
@@ -75,9 +73,9 @@ class Committer:
 
     def begin(self) -> TurnBuffer:
         """Create the buffer for a turn's first write."""
-        receipt = TurnReceipt(self._plane.keyring, self._progress.holder.epoch)
+        epoch = self._progress.holder.epoch
         limits = STRONG_LIMITS if self._progress.has_safe_defaults else OLD_STRONG_LIMITS
-        return TurnBuffer(self.commit, receipt, self._dots, limits)
+        return TurnBuffer(self.commit, self._plane.keyring, epoch, self._dots, limits)
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
         """Return whether a turn can join the writes in `shared`, or begin a shared commit.
@@ -95,7 +93,7 @@ class Committer:
             or any(row[0] == STEPS for row in buffer.rows)
         ):
             return False
-        if sys.getrefcount(buffer.receipt) > 2:  # the agent has kept it, to read it in a later turn
+        if buffer.kept_receipt():  # the next turn may read it
             return False
         is_strong, usage = buffer.has_strong, self._progress.usage
         if not (is_strong or buffer.puts):
@@ -125,7 +123,7 @@ class Committer:
             out_of_reach[error] = self._progress.holder.name
             raise
 
-    async def commit(self, buffer: TurnBuffer, until: float, marks: list[list[Any]]) -> TurnReceipt:
+    async def commit(self, buffer: TurnBuffer, until: float, marks: list[list[Any]]) -> None:
         """See `TurnBuffer.commit`."""
         progress, plane = self._progress, self._plane
         plane.check()
@@ -147,9 +145,11 @@ class Committer:
                 self.on_step("local")
                 await plane.durable.wait(update.seq, until)
                 self.on_step("held")
-                return self._fill_receipt(buffer, None, update, plane.me)
+                self._report(buffer, None, update, plane.me)
+                return
         if not has_local and not is_strong:
-            return self._fill_receipt(buffer, None, None, plane.me)
+            self._report(buffer, None, None, plane.me)
+            return
         used = await quota.check_usage(progress, buffer)
         if plane.group.space.is_limited:
             plane.group.space.charge(used.local + used.strong - progress.usage.total)
@@ -186,7 +186,7 @@ class Committer:
                 self._pause.leave()
         replicas = plane.me if update is None else await self._wait_durable(buffer, update, until)
         self.on_step("held")
-        return self._fill_receipt(buffer, committed, update, replicas)
+        self._report(buffer, committed, update, replicas)
 
     # --- preconditions ----------------------------------------------------------------------------
 
@@ -331,7 +331,7 @@ class Committer:
     def _deps(self, buffer: TurnBuffer) -> dict[int, int] | None:
         """Return the other hosts' updates that a reader of session writes must have seen."""
         progress = self._progress
-        if buffer.receipt.asked != "session" and not buffer.sessions:
+        if buffer.asked != "session" and not buffer.sessions:
             return None
         for session in buffer.sessions:
             progress.saw(session.past)
@@ -357,34 +357,39 @@ class Committer:
             await plane.breathe()
         return plane.me
 
-    def _fill_receipt(
+    def _report(
         self,
         buffer: TurnBuffer,
         committed: CommitResult | None,
         update: Update | None,
         replicas: tuple[str, ...],
-    ) -> TurnReceipt:
-        plane, receipt = self._plane, buffer.receipt
-        receipt.committed = True
-        receipt.level = buffer.weakest or "strong"
-        receipt.durable = buffer.durable or update is None
-        receipt.replicas = replicas
+    ) -> None:
+        """Tell the turn's sessions and its receipt what was committed."""
+        plane, receipt = self._plane, buffer.kept_receipt()
+        if receipt is None and not buffer.sessions:
+            return
         index = stamp = 0
         vector: dict[int, int] = {}
         if committed is not None:
-            receipt.term, receipt.index = committed.term, committed.index
             index = committed.index
-            for _, written_stamp in committed.written:
-                stamp = max(stamp, written_stamp)
-            if update is None:
-                receipt.replicas = plane.context.strong_holders(index)
+            stamp = max((written_stamp for _, written_stamp in committed.written), default=0)
         if update is not None:
-            receipt.turn = self._progress.mark.number
             stamp = max(stamp, update.stamp)
             # A session must not wait for an update that a crash could lose.
             if plane.replica.durable >= update.seq or buffer.wait_for > 1:
                 vector = {plane.replica.actor: update.seq}
-        receipt.past = Past(vector, index, stamp)
         for session in buffer.sessions:
             session.saw(vector, index, stamp)
-        return receipt
+        if receipt is None:
+            return
+        receipt.committed = True
+        receipt.level = buffer.weakest or "strong"
+        receipt.durable = buffer.durable or update is None
+        receipt.replicas = replicas
+        receipt.past = Past(vector, index, stamp)
+        if committed is not None:
+            receipt.term, receipt.index = committed.term, index
+        if update is not None:
+            receipt.turn = self._progress.mark.number
+        elif committed is not None:
+            receipt.replicas = plane.context.strong_holders(index)

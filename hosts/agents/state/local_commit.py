@@ -24,7 +24,7 @@ def apply_quickly(progress: Progress, buffer: TurnBuffer) -> Update | None:
         or buffer.wait_for != 1
         or buffer.sessions
         or buffer.stamps
-        or buffer.receipt.asked == "session"
+        or buffer.asked == "session"
         or not usage.known
         or not progress.holder.holds
     ):

@@ -47,6 +47,7 @@ class Turn:
         self.closed = False
         self.held_by = None
         self.buffer: Any = None
+        self.receipt: Any = None
         self.marks: list[list[Any]] = []
 
 
@@ -137,6 +138,7 @@ class Agent:
                 turn.buffer = self.state.begin(turn)
             if turn.buffer is not None:
                 until = self.place.plane.clock.monotonic() + left
+                turn.receipt = turn.buffer.receipt
                 await turn.buffer.commit(until, turn.marks)
         except BaseException:
             if turn.buffer is not None:
@@ -150,7 +152,7 @@ class Agent:
         """Run a turn with one write, and return its receipt."""
         async with self.turn() as turn:
             await self.state.put(key, value, **options)
-        return turn.buffer.receipt
+        return turn.receipt
 
     def fail_at(self, step: str, error: BaseException | None = None) -> None:
         """Abort the next commit at this step, as a crash would. Earlier steps keep their

@@ -27,7 +27,7 @@ async def test_a_turn_is_committed_and_read_afterwards(harness: StateCluster) ->
     async with agent.turn() as turn:
         receipt = await agent.state.put("k", {"n": 1})
         assert not receipt.committed
-    assert turn.buffer.receipt is receipt
+    assert turn.receipt is receipt
     assert receipt.committed and receipt.level == "eventual" and receipt.durable
     assert receipt.turn == 1 and receipt.replicas == ("a",)
     assert await agent.state.get("k") == {"n": 1}
@@ -136,19 +136,19 @@ async def test_the_level_comes_from_the_call_the_caller_or_the_class(harness: St
     agent = await harness.agent(consistency="session")
     async with agent.turn() as turn:
         await agent.state.put("k", 1)
-    assert turn.buffer.receipt.level == "session"
+    assert turn.receipt.level == "session"
     async with agent.turn(level="strong") as turn:
         await agent.state.put("k", 2)
-    assert turn.buffer.receipt.level == "strong"
+    assert turn.receipt.level == "strong"
     async with agent.turn(level="strong") as turn:
         await agent.state.put("k", 3, consistency="eventual")
-    assert turn.buffer.receipt.level == "eventual" and turn.buffer.receipt.index is None
+    assert turn.receipt.level == "eventual" and turn.receipt.index is None
     assert await agent.state.get("k") == 3
     assert await agent.state.get("k", level="linearizable") == 2
     async with agent.turn() as turn:
         await agent.state.put("k", 4, consistency="strong")
         await agent.state.pn_counter("c").increment()
-    receipt = turn.buffer.receipt
+    receipt = turn.receipt
     assert receipt.asked == "strong" and receipt.level == "session" and receipt.index
 
 
@@ -265,7 +265,7 @@ async def test_a_turn_that_exceeds_one_command_commits_atomically(harness: State
     machine = agent.state._plane.group.machine
     rows = machine.kv_rows(agent.state._keys.prefix, NAMESPACE)
     assert Counter(row.mod_revision for row in rows).most_common()[0][1] == 2500
-    assert turn.buffer.receipt.committed and await agent.state.get("s2499") == bytes(2000)
+    assert turn.receipt.committed and await agent.state.get("s2499") == bytes(2000)
 
 
 async def test_a_degraded_activation_writes_nothing_strong(harness: StateCluster) -> None:
@@ -286,15 +286,15 @@ async def test_layers_say_how_a_turn_is_acknowledged(harness: StateCluster) -> N
     agent = await harness.agent()
     async with agent.turn() as turn:
         await agent.state.shared.put("k", 1)
-    assert not turn.buffer.receipt.durable
+    assert not turn.receipt.durable
     async with agent.turn() as turn:
         await agent.state.shared.put("k", 2)
         await agent.state.persistent(wait_for=2).put("j", 2)
-    receipt = turn.buffer.receipt
+    receipt = turn.receipt
     assert receipt.durable and len(receipt.replicas) >= 2
     async with agent.turn() as turn:
         await agent.state.persistent(consistency="strong").put("j", 3)
-    assert turn.buffer.receipt.level == "strong"
+    assert turn.receipt.level == "strong"
     assert await agent.state.get("k") == 2 and await agent.state.get("j") == 3
 
 
