@@ -560,8 +560,7 @@ class Activation:
         if happening is not None and self.status is not Status.GONE:
             self.become(happening)
         if (pending := self.sharing.pending) is not None:
-            pending.task.cancel()
-            pending.end(self.error_of_ending(pending.turn))
+            pending.abort(self.error_of_ending(pending.turn))
         if self.loop_task is not None and self.loop_task is not asyncio.current_task():
             self.loop_task.cancel()
             turn = self.turn

@@ -15,6 +15,7 @@ from quorate.core.errors import AgentNotFound, UsageError
 from quorate.core.system.tasks import resolve, retrieve_error, start_task
 from quorate.hosts.agents.activation.activation import OVER, Activation
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, counts
+from quorate.hosts.agents.activation.shared_commit import SEALED
 from quorate.hosts.agents.activation.turn_runner import is_agents_error, run_exclusive, start_shared
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S, ROUND_S, SMOOTHING_RATIO
 from quorate.hosts.agents.model.envelope import decode_call
@@ -155,7 +156,7 @@ async def _handle_messages(activation: Activation) -> None:
             await activation.wake_up
             activation.wake_up = None
             continue
-        if (pending := activation.sharing.pending) is not None and pending.sealed.is_set():
+        if (pending := activation.sharing.pending) is not None and pending.phase is SEALED:
             await pending.flush()
             continue
         now = host.now()

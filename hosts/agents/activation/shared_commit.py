@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextvars import Context
 from copy import copy
 from dataclasses import dataclass
+from enum import Enum
 from typing import Any, Final, Protocol, cast
 
 from quorate.core.errors import NotCommitted, QuorateError
@@ -29,6 +30,27 @@ COMMIT_DELAY_MAX_S: Final = 0.005
 """A commit collects turns for half as long as the previous one took, up to this limit."""
 STORED_DELAY_S: Final = 0.05
 """How long a commit collects stored tells that arrive in quick succession. Nobody waits for it."""
+
+
+class CommitPhase(Enum):
+    """How far a shared commit has come."""
+
+    COLLECTING = "collecting"
+    """Turns start behind it, and may add their writes."""
+    SEALED = "sealed"
+    """It is in flight, or about to be. No exclusive turn starts."""
+    COMMITTED = "committed"
+    FAILED = "failed"
+
+
+COLLECTING, SEALED, COMMITTED, FAILED = CommitPhase
+
+NEXT_PHASES: Final[dict[CommitPhase, tuple[CommitPhase, ...]]] = {
+    COLLECTING: (SEALED, FAILED),
+    SEALED: (COMMITTED, FAILED),
+    COMMITTED: (),
+    FAILED: (),
+}
 
 
 class CommitOwner(BusyAgent, OutboxOwner, Protocol):
@@ -85,7 +107,7 @@ class CommitSharing:
     def hurry(self) -> None:
         """Start the pending commit now, because something waits for it."""
         if self.pending is not None:
-            self.pending.sealed.set()
+            self.pending.seal()
 
     def release(self, turn: Turn) -> SharedCommit:
         """Return a commit for tells or jobs of the running turn that no rollback takes back.
@@ -106,8 +128,7 @@ class CommitSharing:
         """Forget the commit that has ended. The one that follows it fails with it."""
         self.pending, self._following = self._following, None
         if self.pending is not None and error is not None:
-            self.pending.task.cancel()
-            self.pending.end(error)
+            self.pending.abort(error)
         self.hurry()
 
     async def join(self, turn: Turn) -> bool:
@@ -120,7 +141,7 @@ class CommitSharing:
         buffer.done = True
         is_allowed = self._may_share(turn)
         while (pending := self.pending) is not None:
-            is_open = is_allowed and owner.holds and not pending.sealed.is_set()
+            is_open = is_allowed and owner.holds and pending.phase is COLLECTING
             overtakes = turn.recipients and owner.outbox.items
             if is_open and not overtakes and owner.state.can_share(buffer, pending.buffer):
                 pending.absorb(turn)
@@ -137,7 +158,8 @@ class CommitSharing:
         callers = self._callers if is_busy else 0
         delay_s = self._delay_s
         if self.expects_more(turn):
-            delay_s, callers = STORED_DELAY_S, SHARED_WRITES_MAX
+            delay_s = STORED_DELAY_S
+            callers = SHARED_WRITES_MAX
         self.pending = SharedCommit(owner, turn, delay_s, callers, self._on_committed)
         self.pending.absorb(turn)
         return True
@@ -191,6 +213,8 @@ class SharedCommit:
         Without a delay, it waits to be sealed. `on_committed` gets the number of asks that were
         answered, and the commit's duration.
         """
+        self.phase = COLLECTING
+        # The events only wake the tasks that wait for a phase.
         self.sealed = asyncio.Event()
         self.ended = asyncio.Event()
         self.error: QuorateError | None = None
@@ -206,7 +230,7 @@ class SharedCommit:
         self.outcomes: dict[Turn, tuple[bool, object]] = {}
         self.request_ids: set[str | None] = set()
         loop = activation.host.context.loop
-        self._timer = NO_TIMER if delay_s is None else loop.call_later(delay_s, self.sealed.set)
+        self._timer = NO_TIMER if delay_s is None else loop.call_later(delay_s, self.seal)
         self.task = start_task(loop, self._commit(), context=Context())
 
     @property
@@ -218,6 +242,7 @@ class SharedCommit:
 
     def absorb(self, turn: Turn) -> None:
         """Add the writes and the messages of a turn."""
+        assert self.phase is COLLECTING
         self.buffer.absorb(cast(TurnBuffer, turn.buffer))
         if turn.recipients:
             self.turn.recipients = (self.turn.recipients or {}) | turn.recipients
@@ -241,12 +266,28 @@ class SharedCommit:
         if self.is_for_stored and is_awaited:
             self._callers = 0
         if not self._activation.queue and len(self.outcomes) >= self._callers:
-            self.sealed.set()
+            self.seal()
+
+    def seal(self) -> None:
+        """Start the commit now, unless it has started."""
+        if self.phase is COLLECTING:
+            self._enter(SEALED)
 
     async def flush(self) -> None:
         """Start the commit now, and wait until it has succeeded or failed."""
-        self.sealed.set()
+        self.seal()
         await self.ended.wait()
+
+    def abort(self, error: QuorateError) -> None:
+        """Interrupt the commit, and fail its turns."""
+        self.task.cancel()
+        self._end(error)
+
+    def _enter(self, phase: CommitPhase) -> None:
+        assert phase in NEXT_PHASES[self.phase], (self.phase, phase)
+        self.phase = phase
+        self._timer.cancel()
+        (self.sealed if phase is SEALED else self.ended).set()
 
     async def _commit(self) -> None:
         await self.sealed.wait()
@@ -255,19 +296,18 @@ class SharedCommit:
         try:
             await self._activation.commit(self.turn, self.turn.until)
         except Exception as error:
-            self.end(as_agent_error(error))
+            self._end(as_agent_error(error))
         else:
             asks = sum(turn.message.kind == "ask" for turn in self.outcomes)
             self._on_committed(asks, now() - began)
-            self.end(None)
+            self._end(None)
 
-    def end(self, error: QuorateError | None) -> None:
+    def _end(self, error: QuorateError | None) -> None:
         """Release the messages and the outcomes, or fail them if the commit has an error."""
-        if self.ended.is_set():
+        if self.phase in (COMMITTED, FAILED):  # an aborted task may run on
             return
         activation = self._activation
-        self._timer.cancel()
-        self.ended.set()
+        self._enter(COMMITTED if error is None else FAILED)
         if error is None:
             self.buffer.undo.clear()
         else:

@@ -25,6 +25,7 @@ from quorate.hosts.agents.activation.activation import COMMIT_TIMEOUT_S, OVER, A
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED, RESENT, label_error
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.activation.method_attempt import MethodAttempt
+from quorate.hosts.agents.activation.shared_commit import COLLECTING
 from quorate.hosts.agents.activation.yielding import PROBE_INTERVAL_S
 from quorate.hosts.agents.model.classes import Method
 from quorate.hosts.agents.model.envelope import decode_call, isolated_answer
@@ -120,7 +121,7 @@ def _open_exclusive(
         turn.until = began + limit_s
     pending = activation.sharing.pending
     if pending is not None and activation.sharing.may_overlap(message):
-        assert not pending.sealed.is_set()
+        assert pending.phase is COLLECTING
         turn.earlier_commit = pending
         activation.state.begin(turn).earlier = pending.buffer
         call_context.set(activation.outbox)
