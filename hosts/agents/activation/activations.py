@@ -28,6 +28,7 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
+from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import SystemClock
 from quorate.core.system.tasks import end_tasks, resolve, start_task
 from quorate.core.system.time_slicing import in_slices
@@ -521,7 +522,7 @@ class Activations:
     def statistics(self) -> dict[str, object]:
         return {
             "in_memory": len(self.live),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }
 
 

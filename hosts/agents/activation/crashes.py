@@ -16,13 +16,13 @@ from collections.abc import AsyncGenerator, Collection, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
+from quorate.core.calls.retry import Backoff
 from quorate.core.errors import (
     Fenced,
     QuorateError,
     Stopped,
     StorageFull,
     TooManyCrashes,
-    Unavailable,
 )
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
@@ -237,7 +237,7 @@ class Crashes:
         self._writes.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._writes, return_exceptions=True)
+        await self._writes.wait()
         await self.collector.wait_stopped()
         self.isolation.stop()
 
@@ -350,19 +350,12 @@ class Guard:
                 if not activation.alive:
                     raise Fenced(f"agent {activation.name!r} left this host")
                 writes = [[CRASHES, self._key, record.encode(), 0]]
-                try:
-                    done = await self._crashes.bindings.commit(
-                        activation.name, activation.epoch, writes, timeout=CALL_S
-                    )
-                except StorageFull:
-                    return  # work that writes nothing must still run
-                except Stopped:
-                    raise
-                except Unavailable as error:
-                    failed(error)
-                    await asyncio.sleep(AGAIN_S)
-                else:
-                    self._on_committed(record, done.written[0][0])
+                async with Backoff(AGAIN_S, unless=Stopped, on_error=[failed]):
+                    with suppress(StorageFull):  # work that writes nothing must still run
+                        done = await self._crashes.bindings.commit(
+                            activation.name, activation.epoch, writes, timeout=CALL_S
+                        )
+                        self._on_committed(record, done.written[0][0])
                     return
 
     def _on_committed(self, record: CrashRecord, version: int) -> None:

@@ -6,6 +6,7 @@ from collections import OrderedDict
 from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, RunStarted
+from quorate.core.structures.dicts import drop_oldest
 from quorate.hosts.agents.activation.failed_turns import GUARANTEED
 from quorate.hosts.agents.model.message import FOLLOWS, Message
 
@@ -24,8 +25,7 @@ class HandledTells:
         number = (message.options or {}).get(GUARANTEED)
         if number and (ok or isinstance(value, RunStarted)):
             self._numbers[number] = None
-            if len(self._numbers) > KNOWN_TELLS_MAX:
-                self._numbers.popitem(last=False)
+            drop_oldest(self._numbers, KNOWN_TELLS_MAX)
 
     def settled(self, options: dict[str, Any] | None) -> dict[str, Any] | None:
         """Return a message's options, which no longer name a predecessor that was handled.

@@ -23,6 +23,7 @@ from typing import Any, Final, Protocol
 from quorate.core.calls.acting_instance import acting_instance
 from quorate.core.calls.admission import Admission, LineStatistics, Ticket
 from quorate.core.errors import Overloaded
+from quorate.core.structures.dicts import totals
 from quorate.hosts.agents.activation.mailbox import ticket_of
 from quorate.hosts.agents.model.blocking import THREADS, PoolOptions
 from quorate.hosts.agents.model.turn import RUNNING, current_turn
@@ -174,7 +175,7 @@ class Pool:
             "running": self._running,
             "waiting": len(self._waiting),
             "concurrency": self.concurrency,
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }
 
 

@@ -21,6 +21,7 @@ from quorate.core.errors import NotCommitted, QuorateError, Stopped
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
+from quorate.core.structures.dicts import totals
 from quorate.hosts.agents.state.deduplication import IsUnfinished, forget_old
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
@@ -169,12 +170,12 @@ class Cleanup:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {
             "waiting": len(self._waiting),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
         }
 
 
@@ -287,10 +288,10 @@ class StateSweeper:
         self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
-        return {f"{name}_total": count for name, count in self._counts.items()}
+        return totals(self._counts)
 
 
 def is_left(scope: str, before: int, alive: set[int]) -> bool:

@@ -19,6 +19,7 @@ from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.state import apply
@@ -309,8 +310,7 @@ class Progress:
 
     def trim_redo_seqs(self, turns_max: int) -> None:
         """Forget the local updates of all but the latest turns."""
-        while len(self.redo_seqs) > turns_max:
-            del self.redo_seqs[next(iter(self.redo_seqs))]
+        drop_oldest(self.redo_seqs, turns_max)
 
     # --- what was written and seen ----------------------------------------------------------------
 

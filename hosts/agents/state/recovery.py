@@ -22,6 +22,7 @@ from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError, StaleReplica
 from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
+from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.core.system.tasks import resolve
 from quorate.hosts.agents.state.failover_report import RecoveryReport
 from quorate.hosts.agents.state.host_resources import SharedState
@@ -201,8 +202,7 @@ class Recovery:
             await self.gather(str(scope), until)
             found = find_last(core.plane, str(scope))
             self._readers[str(scope)] = peer
-            if len(self._readers) > READERS_MAX:
-                self._readers.popitem(last=False)
+            drop_oldest(self._readers, READERS_MAX)
             reply([list(found.mark), found.actor, found.seq])
         except QuorateError as error:
             reply(error)
@@ -282,8 +282,7 @@ class Recovery:
             missing,
             self._context.group.clock.wall(),
         )
-        while len(self._reports) > REPORTS_MAX:
-            self._reports.popitem(last=False)
+        drop_oldest(self._reports, REPORTS_MAX)
 
     def reports(self) -> list[RecoveryReport]:
         """Return the recent reports, oldest first."""
@@ -297,11 +296,11 @@ class Recovery:
 
     async def wait_stopped(self) -> None:
         await self._rpc.wait_stopped()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {
             "reports": len(self._reports),
-            **{f"{name}_total": count for name, count in self._counts.items()},
+            **totals(self._counts),
             **self._rpc.statistics(),
         }

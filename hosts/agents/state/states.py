@@ -6,6 +6,7 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
 from quorate.core.group.agent_commands import Bindings
+from quorate.core.structures.dicts import drop_oldest
 from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.state.agent_state import AgentState
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
@@ -106,8 +107,7 @@ class AgentStates:
         if progress.is_outcome_unknown:
             self._doubtful[scope] = progress.holder.epoch
         for kept in (self._left, self._doubtful):
-            while len(kept) > LEFT_AGENTS_MAX:
-                kept.popitem(last=False)
+            drop_oldest(kept, LEFT_AGENTS_MAX)
 
     # --- dead agents ------------------------------------------------------------------------------
 
