@@ -15,16 +15,17 @@ from quorate.core.values import codec
 from quorate.hosts.runs.rows import (
     CONTINUE,
     LINK,
-    OVER,
     RUNS,
     STEPS,
     UNDO,
     StepRow,
+    open_run,
     opening,
     read_run,
     read_step,
-    stamped,
     step_key,
+    step_write,
+    unchanged,
 )
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ def link_of(row: StepRow | None) -> Link | None:
 
 def link_write(parent: str, name: str, link: Link) -> commands.Command:
     """Return the write that stores a link."""
-    return commands.put(step_key(parent, LINK + name), stamped(link.row().encode()), ns=STEPS)
+    return step_write(parent, LINK + name, link.row())
 
 
 def is_current_child(machine: Machine, parent: KvRecord, child: KvRecord) -> bool:
@@ -114,9 +115,8 @@ def open_children(machine: Machine, id_: str) -> dict[str, Link]:
 
 def is_open(machine: Machine, link: Link) -> bool:
     """Return whether the child is attached and has not ended. The child of an undo must go on."""
-    record = machine.kv_get(link.child, RUNS)
     is_attached = not link.detached and not link.step.startswith(UNDO)
-    return is_attached and record is not None and read_run(record.value).status not in OVER
+    return is_attached and open_run(machine, link.child) is not None
 
 
 def cancellation(
@@ -126,7 +126,6 @@ def cancellation(
     record = machine.kv_get(link.child, RUNS)
     if record is None or not is_open(machine, link) or (run := read_run(record.value)).cancelled:
         return None
-    same = commands.compare(link.child, "mod", "=", record.mod_revision, ns=RUNS)
     writes = opening(link.child, run._replace(cancelled=True), 0)
     writes.append(link_write(parent, name, link._replace(cancelled_ms=now_ms)))
-    return commands.txn([same], writes), len(record.value) + 2000
+    return commands.txn([unchanged(record)], writes), len(record.value) + 2000

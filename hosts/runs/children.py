@@ -34,15 +34,17 @@ from quorate.hosts.runs.reused_ids import refuse_reuse
 from quorate.hosts.runs.rows import (
     FOREVER_MS,
     LINK,
-    OVER,
     RUNS,
     STEPS,
     WARNING,
     RunRow,
     batches,
+    open_run,
     opening,
     read_run,
     step_key,
+    stored_run,
+    unchanged,
 )
 from quorate.hosts.runs.step_gate import waiting_for
 from quorate.hosts.runs.watch import answer_of, find_run
@@ -218,8 +220,8 @@ class Children:
         """Return whether the parent was retried since it started a child with another status."""
         if link.detached or link.retries == self.journal.run.retries:
             return False
-        record = self._machine.kv_get(link.child, RUNS)
-        return record is not None and read_run(record.value).status not in unless
+        child = stored_run(self._machine, link.child)
+        return child is not None and child.status not in unless
 
     def resume(self, name: str, link: Link, call: Child) -> None:
         """Retry a child if it has failed, although the step that started it is not repeated."""
@@ -282,8 +284,7 @@ class Children:
         link = link._replace(at_ms=self.journal.now_ms(), moved_to=self.moved_to.get(name, ""))
         put = child_links.link_write(parent, name, link)
         # A proposal that is delayed must not start a child after the parent has failed.
-        revision = find_run(self._group, parent)[0].mod_revision
-        same = [commands.compare(parent, "mod", "=", revision, ns=RUNS)]
+        same = [unchanged(find_run(self._group, parent)[0])]
         if record is None or child is None:
             await self._runs.begin(
                 *(link.agent, call.method, *decode_call(call.body)),
@@ -335,12 +336,11 @@ class Children:
         )
         groups = retry_writes(id_, child, steps_of(self._machine, id_), "", now_ms)
         *earlier, last = batches([*groups, [*opening(id_, again, due_ms), put]])
-        same = [*same, commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)]
+        same = [*same, unchanged(record)]
         for writes in earlier:
             if not await self._propose(commands.txn(same, writes), 500 * len(writes)):
                 return
-        command = commands.txn(same, last)
-        command = commands.with_uploads(uploads, command) if uploads else command
+        command = commands.with_uploads(uploads, commands.txn(same, last))
         await self._propose(command, len(again.body) + 500 * len(last))
 
     # --- waiting ----------------------------------------------------------------------------------
@@ -371,17 +371,14 @@ class Children:
 
     def _will_wake(self, id_: str) -> bool:
         """Return whether the end of this child is still to come, and will wake the parent."""
-        record = self._machine.kv_get(id_, RUNS)
-        child = None if record is None else read_run(record.value)
-        parent = [self.journal.id, self.activation.name]
-        return child is not None and child.status not in OVER and child.parent == parent
+        child = open_run(self._machine, id_)
+        return child is not None and child.parent == [self.journal.id, self.activation.name]
 
     async def wait_ended(self, id_: str) -> None:
         """Wait until a child has ended or is deleted."""
         while True:
             with self._group.subscriptions.under("kv", id_, RUNS) as changes:
-                record = self._machine.kv_get(id_, RUNS)
-                if record is None or read_run(record.value).status in OVER:
+                if open_run(self._machine, id_) is None:
                     return
                 self._group.check_running()
                 await changes.wait()

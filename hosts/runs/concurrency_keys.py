@@ -20,7 +20,15 @@ from quorate.core.values import codec
 from quorate.hosts.agents.model.durable import check_key_limit
 from quorate.hosts.runs.child_links import links_of
 from quorate.hosts.runs.replay.tasks import digest
-from quorate.hosts.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, read_run, waking
+from quorate.hosts.runs.rows import (
+    FOREVER_MS,
+    OVER,
+    RUNS,
+    RunRow,
+    open_run,
+    stored_run,
+    waking,
+)
 from quorate.hosts.user_code.value_validation import check_id
 
 if TYPE_CHECKING:
@@ -74,8 +82,7 @@ def agent_key(agent: str) -> str:
 def holder_awaits(machine: Machine, agent: str, id_: str) -> bool:
     """Return whether a run is an exclusive run of an agent, or such a run awaits it."""
     ancestry = [id_]
-    while record := machine.kv_get(ancestry[-1], RUNS):
-        run = read_run(record.value)
+    while run := stored_run(machine, ancestry[-1]):
         if run.key == agent_key(agent) and run.status not in OVER:
             return all(
                 any(link.child == child and link.awaited for _, link in links_of(machine, parent))
@@ -120,6 +127,11 @@ def same_place(id_: str, place: KeyClaim | None) -> Command:
     return commands.compare(id_, "mod", "=", place.revision if place else 0, ns=PLACES)
 
 
+def _same_row(machine: Machine, key: str, ns: str) -> Command:
+    record = machine.kv_get(key, ns)
+    return commands.compare(key, "mod", "=", record.mod_revision if record else 0, ns=ns)
+
+
 def joining(machine: Machine, id_: str, run: RunRow, tie: int) -> list[Command]:
     """Return the writes that put a run after all that this host knows in the queue of its key.
 
@@ -148,26 +160,20 @@ def admission(machine: Machine, key: str, changed: Iterable[str]) -> Command | N
     """
     slots = machine.kv_get(key, SLOTS)
     used: int = 0 if slots is None else codec.loads(slots.value)
-    same = [commands.compare(key, "mod", "=", slots.mod_revision if slots else 0, ns=SLOTS)]
+    same = [_same_row(machine, key, SLOTS)]
     writes: list[Command] = []
     taken_out: set[str] = set()
 
-    def open_run(id_: str) -> tuple[RunRow | None, Command]:
-        record = machine.kv_get(id_, RUNS)
-        run = None if record is None else read_run(record.value)
-        unchanged = commands.compare(id_, "mod", "=", record.mod_revision if record else 0, ns=RUNS)
-        return None if run is None or run.status in OVER else run, unchanged
-
-    def take_out(id_: str, place: KeyClaim, unchanged: Command) -> None:
+    def take_out(id_: str, place: KeyClaim) -> None:
         taken_out.add(id_)
-        same.extend([unchanged, same_place(id_, place)])
+        same.extend([_same_row(machine, id_, RUNS), same_place(id_, place)])
         if place.position:
             writes.append(commands.delete(place.position, QUEUED))
 
     for id_ in changed:
-        place, (run, unchanged) = place_of(machine, id_), open_run(id_)
-        if place is not None and place.key == key and run is None:
-            take_out(id_, place, unchanged)
+        place = place_of(machine, id_)
+        if place is not None and place.key == key and open_run(machine, id_) is None:
+            take_out(id_, place)
             writes.append(commands.delete(id_, PLACES))
             used -= not place.position
     for row in machine.kv_range(prefix=f"{key}*", ns=QUEUED, limit=CHANGES_AT_ONCE):
@@ -176,10 +182,10 @@ def admission(machine: Machine, key: str, changed: Iterable[str]) -> Command | N
             continue
         if used >= codec.loads(row.value):
             break
-        place, (run, unchanged) = place_of(machine, id_), open_run(id_)
+        place = place_of(machine, id_)
         assert place is not None, "a position and its place are written together"
-        take_out(id_, place, unchanged)
-        if run is None:
+        take_out(id_, place)
+        if (run := open_run(machine, id_)) is None:
             writes.append(commands.delete(id_, PLACES))
         else:
             writes += [commands.put(id_, codec.dumps([key, ""]), ns=PLACES), waking(id_, run)]

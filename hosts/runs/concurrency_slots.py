@@ -17,7 +17,7 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.watches import changed_keys
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs import concurrency_keys
-from quorate.hosts.runs.rows import RUNS
+from quorate.hosts.runs.rows import RUNS, page_of
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.context import AgentContext
@@ -72,11 +72,9 @@ class Admissions(LeaderTask):
     async def _admit_all(self) -> None:
         while self._has_work():
             if self._review_from is not None:
-                machine = self._group.machine
-                page = machine.kv_range(
-                    start=self._review_from, ns=concurrency_keys.PLACES, limit=REVIEW_ROWS
+                page, self._review_from = page_of(
+                    self._group.machine, concurrency_keys.PLACES, self._review_from, REVIEW_ROWS
                 )
-                self._review_from = page[-1].key + "\0" if len(page) == REVIEW_ROWS else None
                 self._note(row.key for row in page)
             turns = [self._admit(key) for key in islice(self._changed, KEYS_AT_ONCE)]
             if not all(await asyncio.gather(*turns)):

@@ -46,8 +46,8 @@ class Position(NamedTuple):
 
     def put(self, id_: str) -> commands.Command:
         """Return the write that stores it for a run that is being unloaded."""
-        row = rows.StepRow(0, 0, 0, "", codec.encode_value(list(self))).encode()
-        return commands.put(rows.step_key(id_, rows.POSITION), rows.stamped(row), ns=rows.STEPS)
+        row = rows.StepRow(0, 0, 0, "", codec.encode_value(list(self)))
+        return rows.step_write(id_, rows.POSITION, row)
 
 
 def stored_position(machine: Machine, id_: str, agent: str) -> Position:
@@ -69,9 +69,8 @@ async def ask_positions(group: Group, run_ids: Sequence[str]) -> dict[str, Posit
     """Return the positions of those runs that a reachable host has in memory."""
     ids_by_host, reported = dict[str, list[str]](), dict[str, list[Any]]()
     for number, id_ in enumerate(run_ids, 1):
-        record = group.machine.kv_get(id_, rows.RUNS)
-        run = record and rows.read_run(record.value)
-        if run and run.status not in rows.OVER and (agent := group.machine.agent(run.agent)):
+        run = rows.open_run(group.machine, id_)
+        if run and (agent := group.machine.agent(run.agent)):
             ids_by_host.setdefault(agent.host, []).append(id_)
         if number % SLICE_RUNS == 0:
             await asyncio.sleep(0)

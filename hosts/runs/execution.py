@@ -346,14 +346,16 @@ class RunExecution:
             self._context.group.failures.failed("runs", text, self._error or run.error[1])
 
     async def _end(self, status: str, **fields: Any) -> None:
-        now_ms = self.journal.now_ms()
-        row = self.journal.run._replace(status=status, changed_ms=now_ms, suspended="", **fields)
+        row = self._ended_row(status, **fields)
         await self._keep(row)
         self._note_end(row)
 
+    def _ended_row(self, status: str, **fields: Any) -> RunRow:
+        now_ms = self.journal.now_ms()
+        return self.journal.run._replace(status=status, changed_ms=now_ms, suspended="", **fields)
+
     def _large_answer_writes(self, outcome: Outcome, reference: bytes) -> list[list[Any]]:
-        now_ms, run = self.journal.now_ms(), self.journal.run._replace(note=outcome.note)
-        row = run._replace(status="done", changed_ms=now_ms, suspended="", answer=reference)
+        row = self._ended_row("done", answer=reference, note=outcome.note)
         return [[RUNS, self.id, row.encode(), 0]]
 
     def _note_end(self, row: RunRow) -> None:

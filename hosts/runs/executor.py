@@ -11,6 +11,7 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import Context, copy_context
+from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -52,14 +53,15 @@ class _State(Enum):
     DROPPED = auto()
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _Slot:
     """A position in the order of results."""
 
-    __slots__ = ("number", "request", "row", "state", "wait")
-
-    def __init__(self, request: Request, number: int, state: _State, wait: Wait | None) -> None:
-        self.request, self.number, self.state, self.wait = request, number, state, wait
-        self.row: StepRow | None = None
+    request: Request
+    number: int
+    state: _State
+    wait: Wait | None
+    row: StepRow | None = None
 
 
 def _has_timeout(waits: Waits) -> bool:

@@ -22,8 +22,9 @@ from quorate.hosts.runs.rows import (
     RunRow,
     agent_and_id,
     open_key,
-    read_run,
+    page_of,
     status_of,
+    stored_run,
 )
 from quorate.hosts.runs.sorted_entries import SortedEntries, Span
 
@@ -238,8 +239,7 @@ class RunIndex:
         if not self._due:
             self._waiting_from = _digits(self._group.time.now_ms() + 1)
         namespace = RUNS if self._covers_ended else OPEN_RUNS
-        page = self._group.machine.kv_range(start=start, ns=namespace, limit=SLICE_RUNS)
-        self._build_from = page[-1].key + "\0" if len(page) == SLICE_RUNS else None
+        page, self._build_from = page_of(self._group.machine, namespace, start, SLICE_RUNS)
         for row in page:
             self._file(row.key if self._covers_ended else agent_and_id(row.key)[1])
         return len(page)
@@ -255,11 +255,8 @@ class RunIndex:
                 break
         if (entry := self._due.pop(id_, None)) is not None:
             self._by_due.remove(entry)
-        record = machine.kv_get(id_, RUNS)
-        if record is None:
-            return
-        run = read_run(record.value)
-        if run.status in OVER and not self._covers_ended:
+        run = stored_run(machine, id_)
+        if run is None or (run.status in OVER and not self._covers_ended):
             return
         entry, due_ms = entry_of(id_, run), due_of(machine, id_, run)
         waits = False

@@ -25,7 +25,7 @@ from quorate.hosts.runs.index import (
     id_of,
     position_of,
 )
-from quorate.hosts.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of
+from quorate.hosts.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of, stored_run
 from quorate.hosts.runs.run import Run, refresh_positions
 from quorate.hosts.runs.sliced_pages import Slices, read_in_slices
 
@@ -186,8 +186,8 @@ class Listing:
         machine, id_ = self._group.machine, id_of(entry)
         if not wanted.admits(entry) or not fnmatchcase(id_, self._query.pattern):
             return None
-        record = machine.kv_get(id_, RUNS)
-        if record is None or entry_of(id_, run := read_run(record.value)) != entry:
+        run = stored_run(machine, id_)
+        if run is None or entry_of(id_, run) != entry:
             return None
         if not self._query.status:
             return run

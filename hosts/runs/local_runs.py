@@ -42,15 +42,16 @@ from quorate.hosts.runs.rows import (
     MAIL,
     OVER,
     RUNS,
-    STEPS,
     RunRow,
     agent_and_id,
     kind_of,
     open_key,
     opening,
     read_run,
-    stamped,
-    step_key,
+    run_write,
+    step_write,
+    stored_run,
+    unchanged,
     waking,
 )
 from quorate.hosts.runs.step_gate import StepGate
@@ -216,8 +217,8 @@ class LocalRuns(Deliveries):
 
     def has_failed(self, id_: str) -> bool:
         """Return whether a run has failed or was cancelled."""
-        record = self._group.machine.kv_get(id_, RUNS)
-        return record is not None and read_run(record.value).status in ("failed", "cancelled")
+        run = stored_run(self._group.machine, id_)
+        return run is not None and run.status in ("failed", "cancelled")
 
     def fingerprint(self, id_: str, body: bytes, caller: bytes) -> bytes:
         """Return the fingerprint of a start with these encoded arguments."""
@@ -231,7 +232,7 @@ class LocalRuns(Deliveries):
         if agent is None or not agent.lease or method is None or method.policy.exclusive:
             return []
         row = first_row(method.durable, agent.epoch, run.at_ms)
-        return [commands.put(step_key(id_, BEGUN), stamped(row.encode()), ns=STEPS)]
+        return [step_write(id_, BEGUN, row)]
 
     def due_ms(self, delay_s: float) -> int:
         """Return the time at which a run with this delay begins."""
@@ -400,12 +401,11 @@ class LocalRuns(Deliveries):
         if run.cancelled:
             why = error_parts(Cancelled(f"run {id_!r} was cancelled"))
             ended = run._replace(status="cancelled", error=why, changed_ms=self.now_ms())
-            writes = [commands.put(id_, stamped(ended.encode()), ns=RUNS), waking(id_, run)]
+            writes = [run_write(id_, ended), waking(id_, run)]
         else:
             writes = [] if place else concurrency_keys.joining(machine, id_, run, next(self._ties))
             writes += opening(id_, run, concurrency_keys.QUEUED_MS)
-        same = commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)
-        command = commands.txn([same, concurrency_keys.same_place(id_, place)], writes)
+        command = commands.txn([unchanged(record), concurrency_keys.same_place(id_, place)], writes)
         await self._group.propose(command, 2000 + len(record.value), CALL_S)
 
     def _guard_of(self, delivery: Delivery, activation: Activation) -> None:
@@ -457,13 +457,12 @@ class LocalRuns(Deliveries):
             with suppress(TimeoutError):
                 async with time_limit(CLOSE_WITHIN_S):
                     await self._starting.wait()
-        key = open_key(name, id_)
-        record = self._group.machine.kv_get(key, OPEN_RUNS)
-        run = self._group.machine.kv_get(id_, RUNS)
-        row = None if run is None else read_run(run.value)
-        if record is not None and (row is None or row.status in OVER):
+        machine = self._group.machine
+        record = machine.kv_get(open_key(name, id_), OPEN_RUNS)
+        run = stored_run(machine, id_)
+        if record is not None and (run is None or run.status in OVER):
             with suppress(QuorateError):
-                await self._group.propose(closing(self._group.machine, record, row), 2000, CALL_S)
+                await self._group.propose(closing(machine, record, run), 2000, CALL_S)
 
     # --- unloading --------------------------------------------------------------------------------
 
@@ -500,7 +499,7 @@ class LocalRuns(Deliveries):
             return
         position = running.position().put(running.id)
         command = commands.txn(
-            [commands.compare(key, "mod", "=", record.mod_revision, ns=OPEN_RUNS)],
+            [unchanged(record, OPEN_RUNS)],
             [commands.put(key, codec.dumps(until_ms), ns=OPEN_RUNS), position],
         )
         with suppress(QuorateError):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.core.machine import commands
 from quorate.hosts.runs.retention import DELETES_AT_ONCE, RunCollector, indexing, is_indexed
-from quorate.hosts.runs.rows import OVER, RUNS, RunRow, read_run
+from quorate.hosts.runs.rows import OVER, RUNS, RunRow, page_of, read_run
 
 if TYPE_CHECKING:
     from quorate.hosts.runs.replay.history import History
@@ -61,7 +61,7 @@ class IndexingRunCollector(RunCollector):
 
     async def _index_page(self) -> bool:
         machine = self._group.machine
-        page = machine.kv_range(start=self._runs_from, ns=RUNS, limit=DELETES_AT_ONCE)
+        page, following = page_of(machine, RUNS, self._runs_from, DELETES_AT_ONCE)
         missing = [
             indexing(row.key, run)
             for row in page
@@ -69,7 +69,7 @@ class IndexingRunCollector(RunCollector):
         ]
         if missing and not await self._propose(commands.txn([], missing)):
             return False
-        self._runs_from = page[-1].key + "\0" if len(page) == DELETES_AT_ONCE else ""
-        if not self._runs_from:
+        self._runs_from = following or ""
+        if following is None:
             self._index_at = self._group.clock.monotonic() + INDEX_AGAIN_S
         return True

@@ -29,6 +29,7 @@ from quorate.hosts.runs.rows import (
     read_events,
     read_pieces,
     stamped,
+    unchanged,
 )
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
@@ -207,10 +208,7 @@ class RunOutput:
         saved_bytes = sum(len(row.key) + len(row.value) for row in records) - len(data)
         if saved_bytes >= SAVED_BYTES_MIN:
             # A merge by another host that reaches beyond these rows changes the first or the last.
-            ends = records[0], records[-1]
-            same = [
-                commands.compare(end.key, "mod", "=", end.mod_revision, ns=PIECES) for end in ends
-            ]
+            same = [unchanged(records[0], PIECES), unchanged(records[-1], PIECES)]
             writes = [commands.delete(row.key, PIECES) for row in records[:-1]]
             writes.append(commands.put(records[-1].key, data, ns=PIECES))
             await self._journal.transact(same, writes, len(data))

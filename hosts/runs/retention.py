@@ -30,9 +30,13 @@ from quorate.hosts.runs.rows import (
     RunRow,
     agent_and_id,
     open_key,
+    page_of,
     read_run,
     read_step,
+    run_write,
     stamped,
+    stored_run,
+    unchanged,
 )
 from quorate.hosts.user_code.value_validation import RUN_ARGUMENTS
 
@@ -80,7 +84,7 @@ def closing(machine: Machine, listed: KvRecord, run: RunRow | None) -> Command:
         listed: Its row among the open runs. The command does nothing if that has changed.
         run: The ended run, or None if it was deleted.
     """
-    same = [commands.compare(listed.key, "mod", "=", listed.mod_revision, ns=OPEN_RUNS)]
+    same = [unchanged(listed, OPEN_RUNS)]
     writes = [commands.delete(listed.key, OPEN_RUNS)]
     writes += [] if run is None else [indexing(agent_and_id(listed.key)[1], run)]
     key = open_key(run.parent[1], run.parent[0]) if run is not None and run.parent else ""
@@ -131,7 +135,7 @@ def next_deletes(machine: Machine, record: KvRecord) -> list[Command]:
         return deletes
     # Writing the run's row again makes a concurrent `retry()` fail its comparison.
     mark = commands.put(_ended_key(0, id_), codec.dumps(None), ns=ENDED)
-    return [mark, commands.put(id_, stamped(read_run(record.value).encode()), ns=RUNS)]
+    return [mark, run_write(id_, read_run(record.value))]
 
 
 def next_erasures(machine: Machine, record: KvRecord) -> list[Command]:
@@ -154,9 +158,8 @@ def _part_deletes(machine: Machine, id_: str) -> Iterator[Command]:
 def journal_row_deletion(machine: Machine, row: KvRecord) -> list[Command]:
     """Return the writes that delete a row of a journal, and let a child that it links expire."""
     link = link_of(read_step(row.value)) if row.key.partition("*")[2].startswith(LINK) else None
-    record = machine.kv_get(link.child, RUNS) if link and link.child else None
-    if record is not None and (child := read_run(record.value)).status in OVER:
-        return [indexing(record.key, child), commands.delete(row.key, STEPS)]
+    if link and link.child and (child := stored_run(machine, link.child)) and child.status in OVER:
+        return [indexing(link.child, child), commands.delete(row.key, STEPS)]
     return [commands.delete(row.key, STEPS)]
 
 
@@ -232,7 +235,7 @@ class RunCollector(RunCleanup):
             yield commands.compare(id_, "exists", "=", False, ns=RUNS), [unlist]
             return
         run = read_run(row.value)
-        same = commands.compare(id_, "mod", "=", row.mod_revision, ns=RUNS)
+        same = unchanged(row)
         parent = machine.kv_get(run.parent[0], RUNS) if run.parent else None
         if id_ in deleted or (parent is not None and parent.key in deleted):
             return  # the next pass decides
@@ -241,7 +244,7 @@ class RunCollector(RunCleanup):
         elif listed.key not in (_ended_key(0, id_), _ended_key(run.changed_ms, id_)):
             yield same, [unlist, indexing(id_, run)]  # it was retried, and ended again
         elif parent is not None and is_kept_by(machine, parent, row):
-            yield commands.compare(parent.key, "mod", "=", parent.mod_revision, ns=RUNS), [unlist]
+            yield unchanged(parent), [unlist]
         else:
             deleted.add(id_)
             yield same, (writes := next_deletes(machine, row))
@@ -320,15 +323,11 @@ class OrphanedRuns(RunCleanup):
             yield name
             start = name + "+"  # the character after the star
 
-    def _has_orphans(self, name: str) -> bool:
-        machine = self._group.machine
-        return machine.agent(name) is None and bool(
-            machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=1)
-        )
-
     async def _check_agents(self, names: Iterable[str]) -> None:
+        machine = self._group.machine
         for count, name in enumerate(names, 1):
-            if self._has_orphans(name):
+            is_gone = machine.agent(name) is None
+            if is_gone and machine.kv_range(prefix=f"{name}*", ns=OPEN_RUNS, limit=1):
                 self._gone.setdefault(name, self._group.clock.monotonic())
             if count % SLICE_ROWS == 0:
                 await asyncio.sleep(0)
@@ -372,13 +371,13 @@ class OrphanedRuns(RunCleanup):
         why = error_parts(AgentNotFound(f"agent {agent!r} does not exist"))
         failed = run._replace(status="failed", error=why, changed_ms=now_ms, suspended="")
         command = commands.txn(
-            [commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)],
-            [commands.put(id_, stamped(failed.encode()), ns=RUNS)],
+            [unchanged(record)],
+            [run_write(id_, failed)],
         )
         if not await self._propose(command, 1000 + len(record.value)):
             return False
-        record = machine.kv_get(id_, RUNS)
-        if record is None or (run := read_run(record.value)).status not in OVER:
+        run = stored_run(machine, id_)
+        if run is None or run.status not in OVER:
             return True  # it changed meanwhile, so the next round looks again
         if run == failed:
             self._group.failures.failed("runs", f"run {id_!r} failed", why[1])
@@ -387,10 +386,9 @@ class OrphanedRuns(RunCleanup):
     async def _review(self) -> None:
         """Close the ended runs in one page of the open ones. Their host has failed to do so."""
         machine = self._group.machine
-        page = machine.kv_range(start=self._review_from, ns=OPEN_RUNS, limit=REVIEW_ROWS)
-        self._review_from = page[-1].key + "\0" if len(page) == REVIEW_ROWS else ""
+        page, following = page_of(machine, OPEN_RUNS, self._review_from, REVIEW_ROWS)
+        self._review_from = following or ""
         for row in page:
-            record = machine.kv_get(agent_and_id(row.key)[1], RUNS)
-            run = None if record is None else read_run(record.value)
+            run = stored_run(machine, agent_and_id(row.key)[1])
             if run is None or run.status in OVER:
                 await self._propose(closing(machine, row, run), 1000)

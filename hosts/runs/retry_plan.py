@@ -22,8 +22,8 @@ from quorate.hosts.runs.rows import (
     StepRow,
     kind_of,
     read_step,
-    stamped,
     step_key,
+    step_write,
 )
 
 if TYPE_CHECKING:
@@ -83,13 +83,10 @@ def retry_writes(
         causes = set(unhandled_failures(rows, (), last))
     timeouts = [row for n, row in rows.items() if row.number in causes and kind_of(n) == "timer"]
 
-    def put(name: str, row: StepRow) -> commands.Command:
-        return commands.put(step_key(id_, name), stamped(row.encode()), ns=STEPS)
-
     def delete(name: str) -> commands.Command:
         return commands.delete(step_key(id_, name), STEPS)
 
-    groups = [[put(AGAIN, StepRow(last, now_ms, 0, "", codec.encode_value(None)))]]
+    groups = [[step_write(id_, AGAIN, StepRow(last, now_ms, 0, "", codec.encode_value(None)))]]
     groups += [[delete(name)] for name in rows if name.startswith((FAILED, ENDING))]
     # The undo of a child has no step.
     groups += [[delete(n)] for n in rows if n.startswith(UNDO) and n.removeprefix(UNDO) not in rows]
@@ -104,7 +101,7 @@ def retry_writes(
             never_undone = StepRow(row.number, now_ms, 0, "", codec.encode_value(0))
             mark = rows.get(UNDONE + name, never_undone)
             times = codec.encode_value(codec.decode_value(mark.value) + 1)
-            writes.append(put(UNDONE + name, mark._replace(value=times)))
+            writes.append(step_write(id_, UNDONE + name, mark._replace(value=times)))
         # A `wait_for` that had no time left gets new time only with a timeout that was around it.
         restarts = row.seconds != 0 or any(timeout.asked <= row.asked for timeout in timeouts)
         is_stale = restarts if kind_of(name) == "timer" else row.until_ms <= now_ms

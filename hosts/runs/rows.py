@@ -13,6 +13,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands
+from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
 from quorate.core.machine.timestamped_records import read_stamped
 from quorate.core.machine.write_batch import OPEN_RUNS
@@ -322,6 +323,23 @@ def read_run(data: bytes) -> RunRow:
     return RunRow(*fields) if len(fields) > _LINKS else RunRow(*fields, predates_links=True)
 
 
+def stored_run(machine: Machine, id_: str) -> RunRow | None:
+    record = machine.kv_get(id_, RUNS)
+    return None if record is None else read_run(record.value)
+
+
+def open_run(machine: Machine, id_: str) -> RunRow | None:
+    """Return the run, unless it is missing or has ended."""
+    run = stored_run(machine, id_)
+    return None if run is None or run.status in OVER else run
+
+
+def page_of(machine: Machine, ns: str, start: str, limit: int) -> tuple[list[KvRecord], str | None]:
+    """Return a page of a namespace, and the start of the next page, or None after the last."""
+    page = machine.kv_range(start=start, ns=ns, limit=limit)
+    return page, page[-1].key + "\0" if len(page) == limit else None
+
+
 def read_step(data: bytes) -> StepRow | None:
     """Decode a step's row. Returns None for a step that must be done again."""
     fields = _fields_of(data)
@@ -387,9 +405,22 @@ def check_channel(channel: object) -> None:
         raise UsageError(f"channel= must be 'events' or left out, not {channel!r:.60}")
 
 
+def unchanged(record: KvRecord, ns: str = RUNS) -> commands.Command:
+    """Build the comparison that fails if the row was written or deleted after it was read."""
+    return commands.compare(record.key, "mod", "=", record.mod_revision, ns=ns)
+
+
+def run_write(id_: str, run: RunRow) -> commands.Command:
+    return commands.put(id_, stamped(run.encode()), ns=RUNS)
+
+
+def step_write(id_: str, name: str, row: StepRow) -> commands.Command:
+    return commands.put(step_key(id_, name), stamped(row.encode()), ns=STEPS)
+
+
 def opening(id_: str, run: RunRow, at_ms: int) -> list[commands.Command]:
     """Return the writes that mark a run as open and due at `at_ms`."""
-    return [commands.put(id_, stamped(run.encode()), ns=RUNS), waking(id_, run, at_ms)]
+    return [run_write(id_, run), waking(id_, run, at_ms)]
 
 
 def waking(id_: str, run: RunRow, at_ms: int = 0) -> commands.Command:

@@ -51,6 +51,8 @@ from quorate.hosts.runs.rows import (
     read_step,
     status_of,
     step_key,
+    stored_run,
+    unchanged,
     waking,
     without_failed_undos,
 )
@@ -199,8 +201,8 @@ class Run(Awaitable[R], Generic[R]):
         prefix = step_key(self.id, UNDO)
         rows = ((row, read_step(row.value)) for row in self._group.machine.kv_rows(prefix, STEPS))
         names = [row.key[len(prefix) :] for row, step in rows if step and step.error is not None]
-        record = self._group.machine.kv_get(self.id, RUNS)
-        if record and read_run(record.value).may_be_orphaned:
+        run = stored_run(self._group.machine, self.id)
+        if run and run.may_be_orphaned:
             steps = steps_of(self._group.machine, self.id)
             names += [
                 name
@@ -289,7 +291,7 @@ class Run(Awaitable[R], Generic[R]):
 
         async def bind(left_s: float) -> None:
             await group.read_point("linearizable", left_s)
-            scope = f"send\0{self.id}\0{find_run(group, self.id)[1].at_ms}"
+            scope = f"send\0{self.id}\0{self._find()[1].at_ms}"
             intent = [name, codec.canonical(codec.loads(data)[1])]
             nothing, left_s = commands.txn((), ()), max(0.0, until - now())
             await group.once.propose(scope, nothing, 0, left_s, id_, intent=intent)
@@ -390,9 +392,8 @@ class Run(Awaitable[R], Generic[R]):
         )
 
     async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, until: float) -> bool:
-        same = commands.compare(self.id, "mod", "=", record.mod_revision, ns=RUNS)
         _, _, answer = await self._group.propose(
-            commands.txn([same, *to[0]], to[1]),
+            commands.txn([unchanged(record), *to[0]], to[1]),
             size_bytes + len(record.value) + 500 * len(to[1]),
             max(0.0, until - self._group.clock.monotonic()),
         )

@@ -197,8 +197,7 @@ class Runs(PublicApi):
                 return self.known(child, {KNOWN: taken.known})
 
         async def attempt(left_s: float) -> None:
-            left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s or key))
-            left_s = await self._prepare_key(left_s) if key else left_s
+            left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s or key), key=key)
             await self._here.begin(
                 *taken[:4],
                 id_,
@@ -214,7 +213,7 @@ class Runs(PublicApi):
         await (until_answered(start, has_timeout=bool(timeout)) if current_scope() else start())
         return self.known(id_, {KNOWN: taken.known})
 
-    async def _prepare(self, call: _Call, left_s: float, *, is_timed: bool) -> float:
+    async def _prepare(self, call: _Call, left_s: float, *, is_timed: bool, key: str = "") -> float:
         """Learn the time, and start a missing agent if the proxy can. Returns the seconds left."""
         now = self._group.clock.monotonic
         until = now() + left_s
@@ -223,13 +222,8 @@ class Runs(PublicApi):
         if call.known.starts is not None and self._directory.lookup(call.agent) is None:
             await call.known.starts(until)
         await self._directory.check_class(call.agent, call.known.kind, until)
-        return max(0.0, until - now())
-
-    async def _prepare_key(self, left_s: float) -> float:
-        """Learn of all earlier starts, which the run must follow. Returns the seconds left."""
-        now = self._group.clock.monotonic
-        until = now() + left_s
-        await self._group.read_point("linearizable", left_s)
+        if key:  # the run must join its key's line behind all earlier starts
+            await self._group.read_point("linearizable", max(0.0, until - now()))
         return max(0.0, until - now())
 
     async def schedule(

@@ -24,7 +24,16 @@ from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.leader_task import LeaderTask
 from quorate.hosts.runs import concurrency_keys, cron
 from quorate.hosts.runs import schedule_times as times
-from quorate.hosts.runs.rows import FOREVER_MS, OVER, RUNS, RunRow, opening, read_run
+from quorate.hosts.runs.rows import (
+    FOREVER_MS,
+    RUNS,
+    RunRow,
+    open_run,
+    opening,
+    page_of,
+    stored_run,
+    unchanged,
+)
 from quorate.hosts.runs.schedule_times import ScheduleRow
 from quorate.hosts.user_code.value_validation import check_id
 
@@ -85,11 +94,10 @@ def _keyless_run(machine: Machine, name: str, row: ScheduleRow) -> str:
     """Return the ID of an open run that began with `overlap=True` or before the upgrade, or ""."""
     listed = machine.kv_rows(f"{row.agent}*{name}@", OPEN_RUNS)
     for id_ in chain([row.last], (record.key.partition("*")[2] for record in listed)):
-        if (record := machine.kv_get(id_, RUNS)) is None:
+        if (run := open_run(machine, id_)) is None:
             continue
-        run = read_run(record.value)
         is_scheduled = run.schedule == name or id_ == row.last  # earlier releases store only `last`
-        if is_scheduled and not run.key and run.status not in OVER:
+        if is_scheduled and not run.key:
             return id_
     return ""
 
@@ -211,7 +219,7 @@ class Schedules(LeaderTask):
         if record is None:
             same, then = [commands.compare(name, "exists", "=", False, ns=SCHEDULES)], []
         else:
-            same = [commands.compare(name, "mod", "=", record.mod_revision, ns=SCHEDULES)]
+            same = [unchanged(record, SCHEDULES)]
             then = [commands.delete(_due_key(read_schedule(record).due_ms, name), DUE)]
         size_bytes = 2000
         if row is None:
@@ -252,9 +260,9 @@ class Schedules(LeaderTask):
             self._reviewed_offset_ms, self._review_from = now.offset_ms, ""
         if self._review_from is None:
             return []
-        machine = self._group.machine
-        page = machine.kv_range(start=self._review_from, ns=SCHEDULES, limit=REVIEW_ROWS)
-        self._review_from = page[-1].key + "\0" if len(page) == REVIEW_ROWS else None
+        page, self._review_from = page_of(
+            self._group.machine, SCHEDULES, self._review_from, REVIEW_ROWS
+        )
         return [record.key for record in page if _is_misplanned(record, now)]
 
     async def _start_all(self, due: list[str], misplanned: list[str]) -> None:
@@ -310,10 +318,10 @@ class Schedules(LeaderTask):
         at = datetime.fromtimestamp((row.calendar_ms or row.due_ms) / 1000, UTC)
         first = id_ = f"{name}@{at:%Y-%m-%dT%H:%M:%SZ}"
         for number in count(2):
-            record = self._group.machine.kv_get(id_, RUNS)
-            if record is None:
+            run = stored_run(self._group.machine, id_)
+            if run is None:
                 break
-            if not times.runs_again(row, following, read_run(record.value).at_ms, now):
+            if not times.runs_again(row, following, run.at_ms, now):
                 return ""
             id_ = f"{first}-{number}"
         return id_

@@ -19,7 +19,7 @@ from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.model.departure import Departure, Phase
 from quorate.hosts.agents.model.turn import current_turn
-from quorate.hosts.runs.rows import RUNS, read_run
+from quorate.hosts.runs.rows import stored_run
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -73,9 +73,9 @@ class StepGate(Generic[Step, Runner]):
             # Other agents can wait until a moving agent has arrived on its next host.
             if agent in waiters or (waiters and agent not in self._moving):
                 return True
-            record = self._group.machine.kv_get(run_id, RUNS)
-            if record is not None and (parent := read_run(record.value).parent):
-                run_id = parent[0]
+            run = stored_run(self._group.machine, run_id)
+            if run is not None and run.parent:
+                run_id = run.parent[0]
         return False
 
     def enter(self, agent: str, step: Step, runner: Runner) -> None:

@@ -40,6 +40,8 @@ from quorate.hosts.runs.rows import (
     read_pieces,
     read_run,
     read_step,
+    stored_run,
+    unchanged,
     waking,
 )
 from quorate.hosts.runs.step_gate import waiting_for
@@ -97,8 +99,8 @@ def answer_of(group: Group, run: RunRow) -> Any:
 async def catch_up(group: Group, id_: str, timeout: float | None = None) -> None:
     """Catch up with the Raft group if the run may just have been started or retried elsewhere."""
     group.own_loop.check()
-    record = group.machine.kv_get(id_, RUNS)
-    if record is None or read_run(record.value).status in ("failed", "cancelled"):
+    run = stored_run(group.machine, id_)
+    if run is None or run.status in ("failed", "cancelled"):
         await group.read_point("linearizable", timeout)
 
 
@@ -128,9 +130,8 @@ async def check_suspension(group: Group, id_: str) -> None:
         StepsChanged: The run stays suspended.
     """
     record, run = find_run(group, id_)
-    same = commands.compare(id_, "mod", "=", record.mod_revision, ns=RUNS)
     with suppress(Unavailable):
-        await group.propose(commands.txn([same], [waking(id_, run)]), 1000, None)
+        await group.propose(commands.txn([unchanged(record)], [waking(id_, run)]), 1000, None)
         while True:
             with group.subscriptions.under("kv", id_, RUNS) as changes:
                 if find_run(group, id_)[0].version != record.version:

@@ -22,8 +22,7 @@ from quorate.hosts.node.backup.environment import Disks
 from quorate.hosts.node.backup.format import Part
 from quorate.hosts.node.backup.reader import BackupFile
 from quorate.hosts.node.backup.restore import NO_LOOP, load_tables
-from quorate.hosts.runs.rows import OVER, RUNS, RunRow, StepRow, agent_and_id, read_run
-from quorate.hosts.runs.run import steps_of
+from quorate.hosts.runs.rows import RunRow, agent_and_id, open_run
 from quorate.hosts.runs.schedules import SCHEDULES, read_schedule
 
 
@@ -49,16 +48,11 @@ class Snapshot:
         """Yield (id, row) for each open run, then for the next run of each schedule."""
         for row in self.machine.kv_rows("", OPEN_RUNS):
             id_ = agent_and_id(row.key)[1]
-            record = self.machine.kv_get(id_, RUNS)
-            if record is not None and (run := read_run(record.value)).status not in OVER:
+            if run := open_run(self.machine, id_):
                 yield id_, run
         for row in self.machine.kv_rows("", SCHEDULES):
             agent, method, body, *_ = schedule = read_schedule(row)
             yield f"{row.key}@next", RunRow(agent, method, body, schedule.due_ms, schedule.due_ms)
-
-    def steps(self, id_: str) -> dict[str, StepRow]:
-        """Return the journal of a run, by step name."""
-        return steps_of(self.machine, id_)
 
     def view(self, key: str, *, strong_only: bool = False) -> View:
         """Return a key of an agent's state, given with the agent's prefix."""

@@ -14,6 +14,7 @@ from quorate.hosts.api.agent import Agent
 from quorate.hosts.cli.deploy_check.backup_runs import Snapshot
 from quorate.hosts.cli.deploy_check.offline_agent import NeedsCluster, OfflineActivation
 from quorate.hosts.runs.dry_run import dry_run
+from quorate.hosts.runs.retry_plan import steps_of
 from quorate.hosts.runs.rows import RunRow
 
 REPLAY_TIMEOUT_S: Final = 30.0
@@ -115,7 +116,7 @@ class RunCheck:
         try:
             async with time_limit(REPLAY_TIMEOUT_S):
                 await self._prepare(offline.agent)
-                steps = snapshot.steps(id_)
+                steps = steps_of(snapshot.machine, id_)
                 reason, warning = await dry_run(
                     cls, offline.agent, id_, run, steps, snapshot.machine
                 )
