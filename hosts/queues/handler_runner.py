@@ -11,6 +11,7 @@ import inspect
 import logging
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from quorate.core.calls import retry_policy
@@ -123,16 +124,15 @@ class ReportingStage(Stage):
     """An adapter's stage. Its function takes the `Job`, and returns the report to send."""
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _Attempt:
     """One run of a handler. `ended` is done when the handler has ended or is to be interrupted."""
 
-    __slots__ = ("ended", "job", "renew_at", "renewing", "stage")
-
-    def __init__(
-        self, job: Job[Any], stage: Stage, ended: asyncio.Future[None], renew_at: float
-    ) -> None:
-        self.job, self.stage, self.ended, self.renew_at = job, stage, ended, renew_at
-        self.renewing: asyncio.Task[None] | None = None
+    job: Job[Any]
+    stage: Stage
+    ended: asyncio.Future[None]
+    renew_at: float
+    renewing: asyncio.Task[None] | None = None
 
     def end(self) -> None:
         resolve(self.ended)

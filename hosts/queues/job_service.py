@@ -180,9 +180,9 @@ class Jobs:
         Returns:
             How many from the front had room, and the stored jobs whose IDs were known.
         """
-        first = self._find(queue, jobs[0][0]) if jobs and options.carried else None
-        if first and is_reused(first[0].carried, options.carried):  # a longer list must add nothing
-            return 1, [self._view(queue, jobs[0][0], *first)]
+        first = self._stored_view(queue, jobs[0][0]) if jobs and options.carried else None
+        if first and is_reused(first["carried"], options.carried):  # a longer list must add nothing
+            return 1, [first]
         encoded = encode_options(options)
         puts: list[Put] = [((*job, encoded), options.declared) for job in jobs]
         try:
@@ -196,7 +196,7 @@ class Jobs:
 
     def _repeated(self, queue: str, ids: list[str], error: LockLost) -> list[View]:
         """Return the jobs of a put whose lock is lost if it is a repeat, or else raise `error`."""
-        jobs = [self._view(queue, id_, *row) for id_ in ids if (row := self._find(queue, id_))]
+        jobs = [job for id_ in ids if (job := self._stored_view(queue, id_))]
         if len(jobs) < len(ids):
             raise error
         return jobs
@@ -256,8 +256,8 @@ class Jobs:
         outcomes: dict[int, NotAdded] = dict.fromkeys(refused, "full")
         for at in known:
             # A later entry may have deleted the job. Awaiting its handle then raises `NotFound`.
-            if stored := self._find(queue, jobs[at][0]):
-                outcomes[at] = self._view(queue, jobs[at][0], *stored)
+            if job := self._stored_view(queue, jobs[at][0]):
+                outcomes[at] = job
         return outcomes
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
@@ -400,6 +400,10 @@ class Jobs:
             ), data
         return stored
 
+    def _stored_view(self, queue: str, id_: str) -> View | None:
+        stored = self._find(queue, id_)
+        return stored and self._view(queue, id_, *stored)
+
     async def get(self, left_s: float, queue: str, id_: str) -> View:
         """Return a job with a linearizable read. Raises `NotFound`."""
         machine = await self._group.read_point("linearizable", left_s)
@@ -412,7 +416,7 @@ class Jobs:
     async def known(self, left_s: float, queue: str, ids: Iterable[str]) -> list[View]:
         """Return those of the jobs that exist, with a linearizable read."""
         await self._group.read_point("linearizable", left_s)
-        return [self._view(queue, id_, *job) for id_ in ids if (job := self._find(queue, id_))]
+        return [job for id_ in ids if (job := self._stored_view(queue, id_))]
 
     async def ended(self, queue: str, id_: str) -> View:
         """Wait until a job is done or dead-lettered, and return it. Raises `NotFound`."""

@@ -548,10 +548,8 @@ class Queue(Generic[V]):
         await release_jobs(self.name, id)
         if job := uncommitted_jobs(self.name).get(id):
             return job
-        ref, read = (
-            self._ref,
-            partial(self._jobs.get, self._transport.seconds(timeout), self.name, id),
-        )
+        ref = self._ref
+        read = partial(self._jobs.get, self._transport.seconds(timeout), self.name, id)
         return Job(ref, await ref.current(read, partial(ref.with_value, timeout=timeout)))
 
     def list(self, *, status: str = "", after: str = "", limit: int | None = None) -> Pages[Job[V]]:
