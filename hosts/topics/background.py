@@ -126,7 +126,6 @@ class BackgroundWork:
             except Exception as error:
                 self.context.error_log.failed(what, error)
                 pause_s = UNAVAILABLE_PAUSE_S if isinstance(error, Unavailable) else ERROR_PAUSE_S
-            if pause_s:
                 self._asked.add(background_job)
             await asyncio.sleep(pause_s)
         del self._running[background_job]
@@ -190,7 +189,7 @@ class BackgroundWork:
             batch, marks[-1] = batches[-1], after
             for one in writes:
                 if isinstance(one, rows.Stored):
-                    batch.append(one._replace(slot=slot).put(self.unique()))
+                    batch.append(rows.put_message(one._replace(slot=slot), self.unique()))
                     slot += len(one.subjects)
                 else:
                     batch.append(one)

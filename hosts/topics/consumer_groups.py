@@ -87,6 +87,8 @@ class GroupConsumer(Consumers):
     def __init__(self, host: GroupContext, topic: str, name: str, pattern: str) -> None:
         super().__init__(host.process, topic, name, pattern)
         self._host, self.background = host, host.background
+        self._group = host.background.group
+        self._machine = self._group.machine
         self._pattern = Pattern(pattern)
         self.key = (topic, rows.id_of(name, pattern))
         self._key = rows.key_of(rows.GROUP, self._id)
@@ -162,9 +164,9 @@ class GroupConsumer(Consumers):
             return None
         if not self.is_leaving:
             self._lease = await self._find_lease()
-            await self.background.group.refresh_time(None)  # a backoff starts from the present
+            await self._group.refresh_time(None)  # a backoff starts from the present
         log, index = await self._host.logs.with_group(*self.key)
-        group_row = rows.get(self.background.group.machine, self._key)
+        group_row = rows.get(self._machine, self._key)
         if group_row is None and (self.asking or self.first is not None):
             try:
                 await self._create(log)
@@ -213,16 +215,16 @@ class GroupConsumer(Consumers):
 
     async def _create(self, log: Log) -> None:
         if self.first == AFTER_CATCH_UP:
-            self.first = rows.behind(await self.background.group.wait_caught_up())
+            self.first = rows.behind(await self._group.wait_caught_up())
         first = log.last if self.first is None else self.first
         restart_key = rows.key_of(rows.RESTART, self._id)
-        if restart := rows.get(self.background.group.machine, restart_key):
+        if restart := rows.get(self._machine, restart_key):
             first = restart[1]  # other members may have been busy since the topic was deleted
         floor = rows.still(rows.key_of(rows.FLOOR, self._topic), log.floor or None)
         newest = rows.put(rows.key_of(rows.NEWEST_GROUP, self._topic), self.background.unique())
         missed = rows.put(self._missed_key, log.floor if first < log.floor else 0)
         latest_key = rows.key_of(rows.PATTERN, self._topic, rows.id_of(self._name))
-        latest = rows.get(self.background.group.machine, latest_key)
+        latest = rows.get(self._machine, latest_key)
         if not restart:  # its namesakes were deleted with it, and come back too
             self._refuse_other_pattern(latest)
         unchanged = rows.still(restart_key, restart), rows.still(latest_key, latest), floor
@@ -234,10 +236,12 @@ class GroupConsumer(Consumers):
 
     def _refuse_other_pattern(self, latest: list[str] | None) -> None:
         """Raise `UsageError` if a group has this name. `latest` is its `PATTERN` row."""
-        machine, prefix = self.background.group.machine, rows.key_of(rows.GROUP, self._topic, "")
+        prefix = rows.key_of(rows.GROUP, self._topic, "")
         if latest:
             prefix += rows.id_of(*latest)
-        for record in machine.kv_range(prefix=prefix, ns=rows.NAMESPACE, limit=COMPARED_GROUPS_MAX):
+        for record in self._machine.kv_range(
+            prefix=prefix, ns=rows.NAMESPACE, limit=COMPARED_GROUPS_MAX
+        ):
             name, pattern, *_ = codec.loads(record.value)
             if name == self._name:
                 raise UsageError(
@@ -248,8 +252,7 @@ class GroupConsumer(Consumers):
 
     @property
     def _is_taking(self) -> bool:
-        group = self.background.group
-        return not (self.is_leaving or group.stalled or group.is_paused)
+        return not (self.is_leaving or self._group.stalled or self._group.is_paused)
 
     def _has_room(self, plan: Round) -> bool:
         is_open = self._is_taking and not (plan.is_closed or plan.is_full)
@@ -268,7 +271,7 @@ class GroupConsumer(Consumers):
                 break
             finished.append(position)
             ends.append(rows.delete(key := self._claim_key(position)))
-            if dead_letters.copy_of(self.background.group.machine, key) is not None:
+            if dead_letters.copy_of(self._machine, key) is not None:
                 ends += dead_letters.removed(key)
         return finished, ends
 
@@ -332,7 +335,7 @@ class GroupConsumer(Consumers):
 
     @property
     def _uses_line(self) -> bool:
-        return self.background.group.machine.lease(self._lease) is not None
+        return self._machine.lease(self._lease) is not None
 
     def _idle_key(self, lease: int) -> str:
         return rows.key_of(rows.IDLE, self._id, f"{lease:x}")
@@ -354,7 +357,7 @@ class GroupConsumer(Consumers):
 
     def _has_work_for(self, log: Log, index: GroupIndex, group_row: Any) -> bool:
         """Return whether a member could get a message now. If not, arrange to look again."""
-        time = self.background.group.time
+        time = self._group.time
         if (due_ms := index.advance(time.now_ms())) is not None:
             self.check_within(time.seconds_until(due_ms))
         if index.has_ready_suspects and self._is_any_suspect_running():
@@ -390,9 +393,8 @@ class GroupConsumer(Consumers):
     def _take(self, claim: Claim, row: Row | None, plan: Round) -> Command:
         """Return the write that claims a message. The attempt counts if a member waits for it."""
         count = claim.attempts + (len(plan.taken) < len(self.asking))
-        machine = self.background.group.machine
-        group_row = machine.kv_get(self._key, rows.NAMESPACE)
-        if row and group_row and machine.command_version >= SAFE_DEFAULTS_VERSION:
+        group_row = self._machine.kv_get(self._key, rows.NAMESPACE)
+        if row and group_row and self._machine.command_version >= SAFE_DEFAULTS_VERSION:
             row = row._replace(group_revision=group_row.create_revision)
         plan.taken.append((claim.position, row))
         plan.taken_bytes += len(row.value) if row else 0
@@ -401,7 +403,7 @@ class GroupConsumer(Consumers):
     def _message(self, log: Log, position: int) -> Row | None:
         if (entry := next(log.after(position - 1), None)) and entry.position == position:
             return log.row(entry)
-        data = dead_letters.copy_of(self.background.group.machine, self._claim_key(position))
+        data = dead_letters.copy_of(self._machine, self._claim_key(position))
         return None if data is None else rows.decode_row(data)
 
     def _release(self, claim: Claim, plan: Round, now_ms: int) -> list[Command]:
@@ -411,33 +413,33 @@ class GroupConsumer(Consumers):
             plan.is_closed = True  # no later message may overtake it
         else:
             claim = claim._replace(attempts=claim.attempts or 1)
-            after = attempts.failed(claim, failure, now_ms, self.background.group.rng.random())
+            after = attempts.failed(claim, failure, now_ms, self._group.rng.random())
             if after is None:
                 return self._dead_letter(claim, failure, plan)
         return self._put_back(after, failure.row if failure else None, plan)
 
     def _take_over(self, claim: Claim, log: Log, plan: Round, now_ms: int) -> list[Command]:
         retry, row = next(iter(self.asking)).retry, self._message(log, claim.position)
-        if row is None or has_survived(self.background.group.machine, claim.lease):
+        if row is None or has_survived(self._machine, claim.lease):
             after = attempts.handed_back(claim)
         else:
-            after = attempts.taken_over(claim, retry, now_ms, self.background.group.rng.random())
+            after = attempts.taken_over(claim, retry, now_ms, self._group.rng.random())
             if after is None:
                 return self._dead_letter(claim, FailedAttempt(HOST_LOST, retry, row), plan)
         return self._put_back(after, row, plan)
 
     def _put_back(self, claim: Claim, row: Row | None, plan: Round) -> list[Command]:
         """Return the writes that free a claim, and that copy `row` if it has no copy yet."""
-        key, machine = self._claim_key(claim.position), self.background.group.machine
+        key = self._claim_key(claim.position)
         writes = [self._put(claim)]
-        if row is not None and plan.may_copy and dead_letters.copy_of(machine, key) is None:
+        if row is not None and plan.may_copy and dead_letters.copy_of(self._machine, key) is None:
             plan.copied_bytes += len(row.value)
             writes.append(dead_letters.copied(key, row))
         return writes
 
     def _dead_letter(self, claim: Claim, failure: FailedAttempt, plan: Round) -> list[Command]:
         row, why, cause = failure.row, failure.why, failure.trace or failure.cause
-        now_ms = self.background.group.time.now_ms()
+        now_ms = self.background.now_ms()
         entry = dead_letters.Entry(
             self._name, self._pattern.text, claim.attempts, why, now_ms, len(row.value)
         )
@@ -466,7 +468,7 @@ class GroupConsumer(Consumers):
         return True
 
     def _missed(self, log: Log) -> int:
-        return min(log.floor, rows.get(self.background.group.machine, self._missed_key, 0))
+        return min(log.floor, rows.get(self._machine, self._missed_key, 0))
 
     def _plan_new(self, log: Log, group_row: Any, plan: Round) -> None:
         """Take messages that nobody has had yet."""

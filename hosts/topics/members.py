@@ -208,7 +208,7 @@ class Member:
         if cause is not None and isinstance(held, Row):
             share.failed[self._position] = FailedAttempt(cause, self.retry, held)
             what = f"message {held.id} of topic {held.topic!r}"
-            share.process.transport.failures.attempt_failed(what, cause)
+            self._transport.failures.attempt_failed(what, cause)
         if cause in (None, LEFT) and self._position not in share.finished:
             share.end_early()  # the member has gone, and its successor must continue in order
         share.on_released(self._position)

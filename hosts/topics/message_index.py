@@ -19,6 +19,7 @@ from weakref import WeakSet
 
 from quorate.core.errors import InvariantBroken
 from quorate.core.machine.patterns import Pattern
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.structures.tuples import maker
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import BackgroundWork
@@ -212,9 +213,8 @@ class Log:
             raise InvariantBroken(f"the message {entry.key!r} is gone, and was not dropped")
         stored = rows.read_stored(record.value)
         if isinstance(stored, rows.Pack):
-            if len(self._packs) >= CACHED_PACKS_MAX:
-                del self._packs[next(iter(self._packs))]
             self._packs[entry.key] = stored
+            drop_oldest(self._packs, CACHED_PACKS_MAX)
         return stored
 
 

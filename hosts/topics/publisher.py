@@ -293,11 +293,11 @@ class Publisher:
         await self._declared.wait(request.until)
         if not (request.request_id and group.once.is_done(_thing_of(row), request.request_id)):
             await self._backlogs.refuse_if_full(row.topic, request.until, is_strong=True)
-        sent = (row.put(self._background.unique()), size_of(row))
+        command = rows.put_message(row, self._background.unique())
         left_s = plane.left(request.until)
         request_id = request.request_id or None
         index, term, answer = await group.once.propose(
-            _thing_of(row), *sent, left_s, request_id, intent=request.intent
+            _thing_of(row), command, size_of(row), left_s, request_id, intent=request.intent
         )
         results.raise_for(answer, core.what(row.topic))
         return self._strong_receipt(request, Version(GROUP, answer[0] * rows.SLOTS, 0), term, index)

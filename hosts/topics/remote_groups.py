@@ -149,7 +149,7 @@ class DelegatedConsumer(GroupConsumer):
     @property
     def _is_taking(self) -> bool:
         # A stall of this host does not end the other process's lease.
-        return not self.background.group.is_paused
+        return not self._group.is_paused
 
     @property
     def _uses_line(self) -> bool:
@@ -184,11 +184,10 @@ class DelegatedConsumer(GroupConsumer):
 
     async def run(self, timeout_s: float) -> Answer:
         """Commit the reports, and claim what is available for the members that wait."""
-        group = self.background.group
-        is_behind = group.machine.revision < self._state.get("revision", 0)
-        if is_behind or (self.asking and group.machine.lease(self._lease) is None):
-            await group.read_point("linearizable", timeout_s)
-        if self.asking and group.machine.lease(self._lease) is None:
+        is_behind = self._machine.revision < self._state.get("revision", 0)
+        if is_behind or (self.asking and self._machine.lease(self._lease) is None):
+            await self._group.read_point("linearizable", timeout_s)
+        if self.asking and self._machine.lease(self._lease) is None:
             raise LeaseExpired(f"the lease of a member of group {self._name!r} has ended")
         while self._lease and (stored := self._stored_generation()) < self._generation:
             put = commands.put(
@@ -204,7 +203,7 @@ class DelegatedConsumer(GroupConsumer):
     async def _add_failure(self, failed: Failed) -> None:
         position, why, policy, wait_s, data = failed
         log = await self._host.logs.of(self._topic)
-        claim = rows.get(self.background.group.machine, self._claim_key(position))
+        claim = rows.get(self._machine, self._claim_key(position))
         if claim is None or attempts.read_claim(claim).lease != self._lease:
             return
         if row := rows.decode_row(data) if data else self._message(log, position):
@@ -219,7 +218,7 @@ class DelegatedConsumer(GroupConsumer):
             await self._consume()
 
     def _stored_generation(self) -> int:
-        stored = rows.get(self.background.group.machine, self._generation_key, 0)
+        stored = rows.get(self._machine, self._generation_key, 0)
         if stored > self._generation:
             raise Fenced(f"a later request of this member of group {self._name!r} has arrived")
         return stored

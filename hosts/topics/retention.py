@@ -111,7 +111,7 @@ class Retention:
         if (following := next(log.after(last.position), None)) and following.key == last.key:
             pack = cast("rows.Pack", log.stored(following))
             rest = pack.without_first(following.position % rows.SLOTS - pack.slot)
-            steps[-1] = last.position, [rest.put(last.key.rpartition("*")[2])]
+            steps[-1] = last.position, [rows.put_message(rest, last.key.rpartition("*")[2])]
         names = await self._tell_groups(topic, going)
         await self._background.advance(
             rows.key_of(rows.FLOOR, topic), floor or None, steps, same_groups

@@ -112,10 +112,6 @@ class Row(NamedTuple):
     def encode(self) -> bytes:
         return codec.dumps(list(self))
 
-    def put(self, unique: str) -> Command:
-        """Return the command that writes this message, in the format of a turn's commit."""
-        return put(key_of(MESSAGE, self.topic, unique), [0, self.encode()])
-
     def message(self, kind: type[Any] | None = None) -> Message[Any]:
         """Decode the row into a `Message`. Raises `Unreadable`, `WrongType`."""
         what = f"topic {self.topic!r}, message {self.subject!r}"
@@ -173,10 +169,6 @@ class Pack(NamedTuple):
 
     def encode(self) -> bytes:
         return codec.dumps(list(self))
-
-    def put(self, unique: str) -> Command:
-        """Return the command that writes these messages."""
-        return put(key_of(MESSAGE, self.topic, unique), [0, self.encode()])
 
 
 Stored = Row | Pack
@@ -252,6 +244,11 @@ async def scan(group: Group, *parts: str) -> AsyncIterator[tuple[str, Any]]:
 
 def put(key: str, value: Any) -> Command:
     return commands.put(key, codec.dumps(value), ns=NAMESPACE)
+
+
+def put_message(stored: Stored, unique: str) -> Command:
+    """Return the command that writes a message or a pack, in the format of a turn's commit."""
+    return put(key_of(MESSAGE, stored.topic, unique), [0, stored.encode()])
 
 
 def delete(key: str) -> Command:

@@ -61,7 +61,7 @@ class SystemEvents:
 
     def give_up(self, row: Row, why: str, cause: Cause) -> None:
         text = f"topic {row.topic!r}: message {row.id} ({row.subject!r}) was dead-lettered: {why}"
-        self._background.group.failures.failed("messages", text, cause)
+        self._group.failures.failed("messages", text, cause)
         self._background.context.on_problem(text)
         if row.topic != OWN_TOPIC:  # avoid a feedback loop
             payload = {"topic": row.topic, "subject": row.subject, "id": row.id, "why": why}

@@ -78,10 +78,12 @@ class Topics:
         """The shares that follow the log. One whose group was deleted leaves until it is used."""
         self._known_shares = WeakValueDictionary[tuple[str, str], GroupConsumer]()
         """Also those that only a member refers to: two for one group would undo their claims."""
-        self._process = Process(context.group, context.loop, context.group.suspects)
+        process = Process(context.group, context.loop, context.group.suspects)
+        self._group_context = GroupContext(
+            background, self.logs, session, self.events.give_up, process, self._shares
+        )
         self._delegated = RemoteGroupRequests()
         self.stateless = StatelessWorkers(background, self.delegated)
-        self.session = session
 
     @property
     def has_groups(self) -> bool:
@@ -102,7 +104,9 @@ class Topics:
         topic, group, pattern = which
         first, key = self._start_of(topic, place)[0], (topic, rows.id_of(group, pattern))
         if (share := self._known_shares.get(key)) is None:
-            share = self._known_shares[key] = GroupConsumer(self._sharing(), topic, group, pattern)
+            share = self._known_shares[key] = GroupConsumer(
+                self._group_context, topic, group, pattern
+            )
         return Member(share, first, retry, timeout_s)
 
     def delegated(
@@ -115,17 +119,7 @@ class Topics:
             self.declared.events()
         if (first := state.get("first")) is not None:
             state = {**state, "first": self._start_of(which.topic, (first, {}))[0]}
-        return self._delegated.share(self._sharing(), which, state)
-
-    def _sharing(self) -> GroupContext:
-        return GroupContext(
-            self.background,
-            self.logs,
-            self.session,
-            self.events.give_up,
-            self._process,
-            self._shares,
-        )
+        return self._delegated.share(self._group_context, which, state)
 
     def _start_of(self, topic: str, place: Place | None) -> Place:
         self.background.check()
