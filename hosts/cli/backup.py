@@ -7,7 +7,6 @@ A command that asks for confirmation changes nothing until the user agrees.
 from __future__ import annotations
 
 import argparse
-import json
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -22,7 +21,7 @@ from quorate.hosts.node.backup.recover import recover as recover_folder
 from quorate.hosts.node.backup.recover import survey
 from quorate.hosts.node.backup.restore import RestoredHost, hosts_of
 from quorate.hosts.node.backup.restore import restore as restore_folders
-from quorate.hosts.operations.formatting.escaping import echo, word
+from quorate.hosts.operations.formatting.escaping import echo, json_text, word
 
 
 class ProgressLine:
@@ -97,7 +96,7 @@ def restore(args: argparse.Namespace) -> int:
         meter.end()
     commands = [order_of(host, hosts, info.cluster) for host in hosts]
     if args.json:
-        echo(json.dumps({**info.as_dict(), "start": commands}, ensure_ascii=False))
+        echo(json_text({**info.as_dict(), "start": commands}))
         return 0
     echo(info.text())
     if args.check:
@@ -132,7 +131,7 @@ def recover(args: argparse.Namespace) -> int:
         )
     done = recover_folder(args.data, keep_host=args.keep_host, revision_above=args.revision_above)
     if args.json:
-        echo(json.dumps(done.as_dict(), ensure_ascii=False))
+        echo(json_text(done.as_dict()))
         return 0
     echo(f"host {done.host} is a group of one; {done.text()}")
     echo(f"start it as usual. Until then, you can undo this with its previous log, {done.way_back}")

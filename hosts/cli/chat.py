@@ -7,7 +7,6 @@ the cluster, so it outlives the command.
 from __future__ import annotations
 
 import argparse
-import json
 import secrets
 import sys
 import threading
@@ -20,7 +19,7 @@ from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.blocking import beside
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.cli.standard_input import open_input, read_lines
-from quorate.hosts.operations.formatting.escaping import echo, line
+from quorate.hosts.operations.formatting.escaping import echo, json_text, line
 
 KIND: Final = "quorate.ai:Chat"
 READY_S: Final = 60.0
@@ -88,7 +87,7 @@ async def _answer(
         if kind == "end":
             output, usage = data["answer"]
             shown = {"output": output, "usage": usage} if args.json else output
-            echo("" if spoke and isinstance(shown, str) else json.dumps(shown, ensure_ascii=False))
+            echo("" if spoke and isinstance(shown, str) else json_text(shown))
             if (reason := data.get("answer_note", "stop")) != "stop":
                 echo(f"(the reply was cut off: {reason})", error=True)
         elif kind == "taken-back":
@@ -106,7 +105,7 @@ async def _approve(name: str, client: AdminClient, lines: Iterator[str]) -> None
         return (await client.ask("POST", path("agents", name, "call"), body=order))["answer"]
 
     for call_id, tool, given, _ in await call("approvals"):
-        echo("\n" + line(f"call {tool} with {json.dumps(given, ensure_ascii=False)}?"), error=True)
+        echo("\n" + line(f"call {tool} with {json_text(given)}?"), error=True)
         typed = (await _typed("[y/N/reason to deny] ", lines)).strip()
         reason = () if typed.lower() in ("y", "yes", "n", "no", "") else (typed,)
         try:

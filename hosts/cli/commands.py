@@ -15,6 +15,7 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.cli.api_urls import segment
 from quorate.hosts.cli.standard_input import has_piped_input, is_piped, open_input, read_lines
 from quorate.hosts.operations import table
+from quorate.hosts.operations.formatting.agent_tables import pairs
 from quorate.hosts.operations.formatting.escaping import echo
 
 if TYPE_CHECKING:
@@ -157,6 +158,8 @@ async def run(args: argparse.Namespace, client: AdminClient) -> Answer | int:
         if (given := vars(args).get(_dest(field.attribute))) is not None:
             values[field.attribute] = _from_json(field, given, args) if _is_json(field) else given
     body = await _send(client, operation, values, vars(args).get("request_id"))
+    if not command.show:
+        return body, pairs(body)
     if isinstance(command.show, str):
         return body, command.show.format_map({**vars(args), **body})
     return body, command.show(body, args)

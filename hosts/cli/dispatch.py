@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import json
 import os
 
 from quorate.hosts.cli import commands
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.parser import ADMIN_DEFAULT
-from quorate.hosts.operations.formatting.escaping import echo
+from quorate.hosts.operations.formatting.escaping import echo, json_text
 from quorate.hosts.settings.text_files import token_lines
 from quorate.hosts.settings.value_checks import checked_path
 
@@ -34,5 +33,5 @@ async def run(args: argparse.Namespace) -> int:
     if isinstance(answer, int):
         return answer
     body, text = answer
-    echo(json.dumps(body, ensure_ascii=False) if args.json else text)
+    echo(json_text(body) if args.json else text)
     return 0

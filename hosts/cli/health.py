@@ -8,7 +8,6 @@ leader.
 from __future__ import annotations
 
 import argparse
-import json
 import time
 from typing import Any
 
@@ -18,7 +17,7 @@ from quorate.hosts.cli.api_urls import segment
 from quorate.hosts.cli.blocking import pause
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.operations.formatting import tables
-from quorate.hosts.operations.formatting.escaping import echo
+from quorate.hosts.operations.formatting.escaping import echo, json_text
 
 ASK_AGAIN_S = 0.5
 
@@ -56,7 +55,7 @@ async def health(args: argparse.Namespace, client: AdminClient) -> int:
         if problem.exit_code == 2:
             raise
         body = _unknown(problem)
-    echo(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
+    echo(json_text(body) if args.json else tables.health(body))
     if body.get("command_version") and not args.json:
         echo(tables.versions(body))
     return LEVELS.index(body["level"])
@@ -70,7 +69,7 @@ async def ok_to_stop(args: argparse.Namespace, client: AdminClient) -> int:
         try:
             body = await client.ask("GET", f"/v1/members/{segment(args.member)}/ok-to-stop")
             if body["ok"] or time.monotonic() >= until:
-                echo(json.dumps(body, ensure_ascii=False) if args.json else tables.health(body))
+                echo(json_text(body) if args.json else tables.health(body))
                 return 0 if body["ok"] else 1
         except Problem as problem:  # the asked host may be restarting
             status = problem.body.get("status", 0)
@@ -90,5 +89,5 @@ async def status(args: argparse.Namespace, client: AdminClient) -> int:
         found = {host["id"]: host for host in verdict["hosts"]}
         for member in body["members"]:
             member.update(found.get(member["id"], ()))
-    echo(json.dumps(body, ensure_ascii=False) if args.json else tables.status(body))
+    echo(json_text(body) if args.json else tables.status(body))
     return 0 if works or args.json else 1

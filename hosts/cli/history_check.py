@@ -7,7 +7,6 @@ usage or a malformed history, and 3 for unknown.
 from __future__ import annotations
 
 import argparse
-import json
 
 from quorate.consistency.check import models
 from quorate.consistency.check.history import History, MalformedHistory
@@ -15,7 +14,7 @@ from quorate.consistency.check.jsonl import load
 from quorate.consistency.check.wgl import STEPS_MAX
 from quorate.core.errors import UsageError
 from quorate.hosts.cli.standard_input import open_input
-from quorate.hosts.operations.formatting.escaping import echo
+from quorate.hosts.operations.formatting.escaping import echo, json_text
 from quorate.hosts.settings.value_checks import checked_path
 
 
@@ -24,7 +23,7 @@ def run(args: argparse.Namespace) -> int:
     options = _options(args)
     verdict = models.check(args.model, _read(args.history), options)
     if args.json:
-        echo(json.dumps(verdict.as_dict(), ensure_ascii=False))
+        echo(json_text(verdict.as_dict()))
     else:
         echo(verdict.text())
     return verdict.exit_code

@@ -7,7 +7,6 @@ for wrong usage. A traceback always means a bug in quorate.
 from __future__ import annotations
 
 import argparse
-import json
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
@@ -18,7 +17,7 @@ from quorate.hosts.cli import blocking
 from quorate.hosts.cli.client import Problem
 from quorate.hosts.cli.parser import build, parse
 from quorate.hosts.operations.formatting import tables
-from quorate.hosts.operations.formatting.escaping import echo
+from quorate.hosts.operations.formatting.escaping import echo, json_text
 from quorate.hosts.operations.problems import problem as problem_of
 
 INTERRUPTED = 130
@@ -106,6 +105,6 @@ def _as_order_about_a_host(args: argparse.Namespace) -> None:
 
 
 def _complain(args: argparse.Namespace, body: dict[str, Any], code: int) -> int:
-    text = json.dumps(body, ensure_ascii=False) if args.json else tables.problem(body)
+    text = json_text(body) if args.json else tables.problem(body)
     echo(text, error=True)
     return code

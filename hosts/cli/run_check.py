@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import json
 import sys
 from collections import defaultdict
 from contextlib import redirect_stdout
@@ -15,7 +14,7 @@ from quorate.hosts.cli.backup import download
 from quorate.hosts.cli.client import AdminClient
 from quorate.hosts.cli.deploy_check.backup_runs import snapshot_of
 from quorate.hosts.cli.deploy_check.check import Report, RunCheck
-from quorate.hosts.operations.formatting.escaping import echo, line
+from quorate.hosts.operations.formatting.escaping import echo, json_text, line
 
 EXAMPLE_RUNS_MAX = 3
 
@@ -31,7 +30,7 @@ async def run(args: argparse.Namespace, client: AdminClient) -> int:
             await download(client, file)
         with snapshot_of(file) as snapshot:
             report = await check.of(snapshot)
-    echo(json.dumps(asdict(report), ensure_ascii=False) if args.json else _text(report))
+    echo(json_text(asdict(report)) if args.json else _text(report))
     return int(bool(report.suspended or (args.strict and report.not_checked)))
 
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import json
 from typing import Any
 
 from quorate.hosts.cli.api_urls import path
 from quorate.hosts.cli.client import AdminClient, Problem
 from quorate.hosts.operations.formatting import tables
-from quorate.hosts.operations.formatting.escaping import echo, line
+from quorate.hosts.operations.formatting.escaping import echo, json_text, line
 
 # --------------------------------------------------------------------------------------------------
 # Implements `quorate run watch` and `quorate run pieces`, which follow a run until it ends.
@@ -22,8 +21,8 @@ async def watch_run(args: argparse.Namespace, client: AdminClient) -> int:
         name, value = (
             data[k] for k in (("step", "value") if kind == "step" else ("status", "answer"))
         )
-        text = f"{name}: {data['error'] or json.dumps(value, ensure_ascii=False)}"
-        echo(json.dumps(data, ensure_ascii=False) if args.json else line(text))
+        text = f"{name}: {data['error'] or json_text(value)}"
+        echo(json_text(data) if args.json else line(text))
     return int(data.get("status") != "done")
 
 
@@ -33,9 +32,9 @@ async def run_output(args: argparse.Namespace, client: AdminClient) -> int:
     target = path("runs", args.id, "pieces")
     async for kind, data in client.follow(target, channel=args.channel or None):
         if args.json:
-            echo(json.dumps({"event": kind, "data": data}, ensure_ascii=False))
+            echo(json_text({"event": kind, "data": data}))
         elif kind == "piece":
-            echo(json.dumps(data, ensure_ascii=False))
+            echo(json_text(data))
         elif kind == "taken-back":
             echo(f"(a step was retried: discard the last {data['pieces']} values)")
     return int(data.get("status") != "done")
@@ -50,8 +49,8 @@ async def watch_topic(args: argparse.Namespace, client: AdminClient) -> int:
     where, seen = path("topics", args.name, "watch"), 0
     async for kind, data in client.follow(where, pattern=args.pattern, after=args.after):
         if kind == "message":
-            text = f"{data['subject']}: {json.dumps(data['value'], ensure_ascii=False)}"
-            echo(json.dumps(data, ensure_ascii=False) if args.json else line(text))
+            text = f"{data['subject']}: {json_text(data['value'])}"
+            echo(json_text(data) if args.json else line(text))
             seen += 1
         if args.count is not None and seen >= args.count:
             break
@@ -75,7 +74,7 @@ async def watch_keys(args: argparse.Namespace, client: AdminClient) -> int:
     async for kind, data in client.follow(
         "/v1/watch", on_break=on_break, prefix=args.prefix, from_revision=args.from_revision
     ):
-        line = json.dumps({"event": kind, **data}, ensure_ascii=False)
+        line = json_text({"event": kind, **data})
         echo(line if args.json else tables.event(kind, data))
         seen += 1
         if args.count is not None and seen >= args.count:

@@ -29,6 +29,7 @@ from quorate.hosts.operations.fields import (
     Word,
 )
 from quorate.hosts.operations.formatting import agent_tables as tables
+from quorate.hosts.operations.formatting.escaping import json_text
 from quorate.hosts.operations.hosts import Amounts, Labels
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of, fitting
@@ -295,7 +296,7 @@ _MESSAGE = "name method args* --text --consistency --request-id"
             "agent call",
             _MESSAGE,
             about="call a method and print the result",
-            show=lambda body, _: tables.value(body["answer"]),
+            show=lambda body, _: json_text(body["answer"]),
         ),
         Command(
             "agent tell",
@@ -506,7 +507,7 @@ class Agent(Activity):
     f"GET {AGENT}",
     python="Agents.describe",
     client="agents.describe",
-    command=Command("agent get", show=lambda body, _: tables.pairs(body)),
+    command=Command("agent get"),
     response=Agent,
 )
 async def get(call: Call, request: OneAgent) -> dict[str, Any]:
@@ -571,7 +572,7 @@ async def _dead_letters(
     "agents.mailbox",
     f"GET {AGENT}/mailbox",
     python="Agents.describe",
-    command=Command("agent mailbox", show=lambda body, _: tables.pairs(body)),
+    command=Command("agent mailbox"),
     response=Mailbox,
 )
 async def mailbox(call: Call, request: OneAgent) -> dict[str, Any]:

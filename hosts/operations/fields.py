@@ -78,8 +78,7 @@ class Field(Struct, frozen=True):
     @property
     def kind(self) -> Any:
         """The type without its constraints, such as `int` or `Literal["a", "b"]`."""
-        found = _without_none(_bare(self.type))
-        return _bare(found)
+        return _bare(_without_none(_bare(self.type)))
 
     @property
     def choices(self) -> tuple[str, ...]:

@@ -77,7 +77,7 @@ async def list_hosts(call: Call, request: Empty) -> dict[str, Any]:
     "hosts.get",
     f"GET {HOST}",
     python="Agents.hosts",
-    command=Command("hosts get", show=lambda body, _: tables.pairs(body)),
+    command=Command("hosts get"),
     tag="agents",
     response=Host,
     waits=False,

@@ -61,7 +61,7 @@ class Command:
             It may also contain `--request-id`, and `--text`, which turns off the parsing of JSON.
             A tuple holds arguments that exclude each other.
         show: The text to print: a function of the JSON response and the arguments, or a format
-            string over the fields of both.
+            string over the fields of both. By default, each field of the response gets a line.
         about: The help text. Defaults to the operation's summary.
         prepare: Returns fields of the request that are computed from the arguments.
         defaults: Values of arguments and fields that the command line does not give.

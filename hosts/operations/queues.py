@@ -28,7 +28,6 @@ from quorate.hosts.operations.fields import (
     Value,
 )
 from quorate.hosts.operations.formatting import agent_tables, tables
-from quorate.hosts.operations.formatting.escaping import word
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, cursor, first_of
@@ -171,8 +170,7 @@ def _listed(call: Call, request: ListJobs, job: handles.Job[Any]) -> ListedJob:
 
 
 def _show_jobs(body: Any, args: object) -> str:
-    more = f"\nmore with --after {word(body['after'])}" if body["after"] else ""
-    return tables.things(body["jobs"], "no jobs") + more
+    return tables.things(body["jobs"], "no jobs") + tables.more_with(body["after"])
 
 
 @Operation(
@@ -345,14 +343,7 @@ async def set_options(call: Call, request: SetOptions) -> Named:
     """
     from quorate.hosts.queues.queue import declare_for_http
 
-    queue = call.host.queue(
-        request.name,
-        retry=request.retry,
-        ttl=request.ttl,
-        jobs_max=request.jobs_max,
-        key_limit=request.key_limit,
-    )
-    await declare_for_http(queue, call.timeout)
+    await declare_for_http(call.host.queue(**asdict(request)), call.timeout)
     return Named(request.name)
 
 
@@ -431,6 +422,14 @@ def _put_options(call: Call, request: PutJob | PutJobs) -> dict[str, Any]:
     return {**given, "key": request.key, "expires": request.expires, **call.change}
 
 
+_PUT_OPTIONS = (
+    Argument("--delay", metavar="SECONDS"),
+    "--key",
+    Argument("--expires", metavar="SECONDS"),
+    "--request-id",
+)
+
+
 class PutResult(Id):
     existing: Job | UnsetType = UNSET
 
@@ -454,10 +453,7 @@ def _existing(jobs: Iterable[handles.Job[Any]], values: Iterable[Value]) -> list
     command=Command(
         "queue put",
         "name value --priority",
-        Argument("--delay", metavar="SECONDS"),
-        "--key",
-        Argument("--expires", metavar="SECONDS"),
-        "--request-id",
+        *_PUT_OPTIONS,
         about="enqueue a job and print its ID",
         show="{id}",
     ),
@@ -486,10 +482,7 @@ class Ids(Struct):
     command=Command(
         "queue put-many",
         "name values* --priority",
-        Argument("--delay", metavar="SECONDS"),
-        "--key",
-        Argument("--expires", metavar="SECONDS"),
-        "--request-id",
+        *_PUT_OPTIONS,
         about="enqueue a job for each value, or each line of input, and print the IDs",
         show=lambda body, _: "\n".join(body["ids"]),
     ),
@@ -511,7 +504,7 @@ async def put_many(call: Call, request: PutJobs) -> Ids:
     f"GET {JOB}",
     python="Queue.get",
     client="jobs.get",
-    command=Command("queue get", show=lambda body, _: agent_tables.pairs(body)),
+    command=Command("queue get"),
 )
 async def get(call: Call, request: OneJob) -> StoredJob:
     """Get a job's status and its value or result.

@@ -18,7 +18,7 @@ from quorate.hosts.operations.fields import (
     Time,
     Value,
 )
-from quorate.hosts.operations.formatting import agent_tables, tables
+from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.leases import propose
 from quorate.hosts.operations.operation import Argument, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of
@@ -112,7 +112,7 @@ class OneName(Struct):
     "GET /v1/names/{name+}",
     python="Registry.whereis",
     client="group.read",
-    command=Command("whereis", show=lambda body, _: agent_tables.pairs(body)),
+    command=Command("whereis"),
     response=Name,
     waits=False,
 )

@@ -30,7 +30,6 @@ from quorate.hosts.operations.fields import (
     Word,
 )
 from quorate.hosts.operations.formatting import agent_tables, run_timeline, tables
-from quorate.hosts.operations.formatting.escaping import word
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, budget, cursor, first_of
@@ -128,7 +127,7 @@ def _show_page(body: Any, name: str, order: str = "id") -> str:
     text = tables.things([_with_dates(row) for row in body[name]], f"no {name}")
     # Without its order, a cursor would be taken for an ID.
     options = "--order newest --after" if order == "newest" else "--after"
-    return text + (f"\nmore with {options} {word(body['after'])}" if body["after"] else "")
+    return text + tables.more_with(body["after"], options)
 
 
 # --- Runs -----------------------------------------------------------------------------------------
@@ -257,9 +256,7 @@ class RunCounts(Struct):
     "runs.count",
     "GET /v1/run-counts",
     python="Runs.count",
-    command=Command(
-        "run count", "--agent", *_PERIOD, show=lambda body, _: agent_tables.pairs(body)
-    ),
+    command=Command("run count", "--agent", *_PERIOD),
 )
 async def count(call: Call, request: CountRuns) -> RunCounts:
     """Count the runs of each status.

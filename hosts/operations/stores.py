@@ -148,13 +148,14 @@ class Stores(Struct):
 
 
 def _summary(host: Host, name: str) -> Store:
-    replica = host.runtime.stores.replica
-    agreed = host.runtime.stores.request_handler.plane.catalog.agreed.get(name)
-    strong = host.runtime.stores.parts.plane.strong.keys(name, "", "", KEYS_COUNTED_MAX + 1)
+    stores = host.runtime.stores
+    replica = stores.replica
+    agreed = stores.request_handler.plane.catalog.agreed.get(name)
+    strong = stores.parts.plane.strong.keys(name, "", "", KEYS_COUNTED_MAX + 1)
     keys = len({*strong, *islice(replica.keys(name), KEYS_COUNTED_MAX + 1)})
     conflicts = len(replica.conflicts(name, b"", CONFLICTS_COUNTED_MAX + 1))
     return Store(
-        host.runtime.stores.parts.plane.catalog.public_name(name),
+        stores.parts.plane.catalog.public_name(name),
         resolver=None if agreed is None else agreed.resolver,
         replicas=(replica.key_states.store(name).definition if agreed is None else agreed).replicas,
         keys=min(keys, KEYS_COUNTED_MAX),

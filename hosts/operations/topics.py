@@ -11,6 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct
+from msgspec.structs import asdict
 
 from quorate.core.errors import LeaseExpired, Unreadable
 from quorate.hosts.operations.call import Call
@@ -31,7 +32,7 @@ from quorate.hosts.operations.fields import (
     Word,
 )
 from quorate.hosts.operations.formatting import agent_tables, tables
-from quorate.hosts.operations.formatting.escaping import line, word
+from quorate.hosts.operations.formatting.escaping import line
 from quorate.hosts.operations.idempotency import unless_finished
 from quorate.hosts.operations.operation import EVENTS, Argument, ClientCall, Command, Operation
 from quorate.hosts.operations.pagination import Page, first_of
@@ -67,8 +68,7 @@ class Topics(Page):
 
 
 def _show_topics(body: Any, args: object) -> str:
-    more = f"\nmore with --after {word(body['after'])}" if body["after"] else ""
-    return ("\n".join(map(line, body["topics"])) or "no topics") + more
+    return ("\n".join(map(line, body["topics"])) or "no topics") + tables.more_with(body["after"])
 
 
 @Operation(
@@ -169,13 +169,7 @@ async def set_retention(call: Call, request: Keep) -> Object:
 
     An omitted limit keeps its value.
     """
-    topic = call.host.topic(
-        request.name,
-        ttl=request.ttl,
-        messages_max=request.messages_max,
-        bytes_max=request.bytes_max,
-    )
-    return await topic.info(timeout=call.timeout)
+    return await call.host.topic(**asdict(request)).info(timeout=call.timeout)
 
 
 # --- Publishing and watching ----------------------------------------------------------------------
@@ -225,11 +219,7 @@ async def publish(call: Call, request: Publish) -> Published:
     if request.wait_for is not None:
         how["wait_for"] = request.wait_for
     receipt = await call.host.topic(request.name).publish(
-        request.subject,
-        request.value,
-        timeout=call.timeout,
-        request_id=call.request_id,
-        **how,
+        request.subject, request.value, **call.change, **how
     )
     return Published(*(getattr(receipt, name) for name in Published.__struct_fields__))
 

@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from quorate.hosts.operations.formatting.escaping import line
-from quorate.hosts.operations.formatting.tables import table
+from quorate.hosts.operations.formatting.escaping import json_text, line
+from quorate.hosts.operations.formatting.tables import table, things
 
 VALUE_CHARS_MAX = 100
 
 
-def value(shown: object) -> str:
-    """Format a value as one line of JSON."""
-    return json.dumps(shown, ensure_ascii=False)
-
-
 def _short(shown: object) -> str:
-    text = line(shown) if isinstance(shown, str) else value(shown)
+    text = line(shown) if isinstance(shown, str) else json_text(shown)
     return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 1] + "…"
 
 
@@ -30,8 +24,8 @@ def agents(body: Mapping[str, Any]) -> str:
         (one["name"], one["kind"], one["host"] or "-", one["status"], one["epoch"])
         for one in body["agents"]
     ]
-    more = ["(more results: continue with --after)"] if body["more"] else []
-    return "\n".join([table(("NAME", "KIND", "HOST", "STATUS", "EPOCH"), rows), *more])
+    more = "\n(more results: continue with --after)" if body["more"] else ""
+    return table(("NAME", "KIND", "HOST", "STATUS", "EPOCH"), rows) + more
 
 
 def pairs(body: Mapping[str, Any]) -> str:
@@ -45,11 +39,7 @@ def pairs(body: Mapping[str, Any]) -> str:
 
 def rows(found: Sequence[Mapping[str, Any]], nothing: str) -> str:
     """Format rows with the same fields as a table, or return `nothing` if there are none."""
-    if not found:
-        return nothing
-    names = list(found[0])
-    heads = tuple(name.upper() for name in names)
-    return table(heads, [tuple(_short(one.get(name)) for name in names) for one in found])
+    return things([{name: _short(one.get(name)) for name in found[0]} for one in found], nothing)
 
 
 def classes(body: Mapping[str, Mapping[str, int]]) -> str:

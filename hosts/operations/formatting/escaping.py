@@ -6,6 +6,7 @@ escapes, which also keeps JSON output valid.
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import sys
@@ -40,6 +41,11 @@ def word(text: str) -> str:
         return shlex.quote(text)
     quoted = text.replace("\\", r"\\").replace("'", r"\'")
     return f"$'{line(quoted)}'"
+
+
+def json_text(value: object) -> str:
+    """Return JSON on one line, with characters beyond ASCII as they are."""
+    return json.dumps(value, ensure_ascii=False)
 
 
 def echo(text: str, *, error: bool = False, end: str = "\n") -> None:

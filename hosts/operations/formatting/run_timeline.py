@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from quorate.hosts.operations.formatting.escaping import line, lines
+from quorate.hosts.operations.formatting.escaping import json_text, line, lines
 from quorate.hosts.operations.formatting.tables import table
 
 RESULT_CHARS_MAX: Final = 80
@@ -53,7 +52,7 @@ def show(run: Mapping[str, Any]) -> str:
 
 
 def _value(value: object, is_cut: bool) -> str:
-    return str(value) if is_cut else json.dumps(value, ensure_ascii=False)
+    return str(value) if is_cut else json_text(value)
 
 
 def _rows(run: Mapping[str, Any], entry: Mapping[str, Any]) -> Iterator[tuple[object, ...]]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from quorate.hosts.operations.formatting.escaping import line
+from quorate.hosts.operations.formatting.escaping import json_text, line
 from quorate.hosts.operations.formatting.tables import table
 
 VALUE_CHARS_MAX = 60
@@ -15,7 +15,7 @@ VALUE_CHARS_MAX = 60
 
 def short(value: object) -> str:
     """Format a value as one line of JSON, truncated if it is long."""
-    text = json.dumps(value, ensure_ascii=False)
+    text = json_text(value)
     return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 1] + "…"
 
 

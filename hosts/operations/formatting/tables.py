@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from quorate.core.structures.text_table import table_lines
 from quorate.hosts.api.partition_view import is_heard
-from quorate.hosts.operations.formatting.escaping import line, word
+from quorate.hosts.operations.formatting.escaping import json_text, line, word
 
 CONNECTED: dict[object, str] = {True: "connected", False: "not connected"}
 
@@ -24,7 +24,7 @@ def _cell(value: object) -> str:
         return "-"
     if isinstance(value, float):
         return f"{value:.3g}"
-    return line(value) if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return line(value) if isinstance(value, str) else json_text(value)
 
 
 def status(body: Mapping[str, Any]) -> str:
@@ -117,6 +117,10 @@ def more(after: str | None) -> str:
     return f"\n(more results: --after {word(after)})" if after else ""
 
 
+def more_with(after: str | None, options: str = "--after") -> str:
+    return f"\nmore with {options} {word(after)}" if after else ""
+
+
 def unanswered(hosts: Sequence[str]) -> str:
     """Return the footer of a list that lacks the part of some hosts."""
     return f"\n(incomplete: no answer from {', '.join(map(word, hosts))})" if hosts else ""
@@ -141,7 +145,7 @@ def reachability(body: Mapping[str, Any]) -> str:
 
 def event(kind: str, data: Mapping[str, Any]) -> str:
     """Format one watch event."""
-    value = json.dumps(data.get("value"), ensure_ascii=False) if kind != "delete" else ""
+    value = json_text(data.get("value")) if kind != "delete" else ""
     return f"{data['revision']}  {kind:6}  {line(data['key'])}  {value}".rstrip()
 
 
