@@ -63,9 +63,9 @@ class Claim:
 
 
 class Fingerprints:
-    """The bindings of one admin server. `group` returns the Raft group of its host, if any."""
+    """The bindings of one admin server. `group` returns the Raft group of its host."""
 
-    def __init__(self, group: Callable[[], Group] | None = None) -> None:
+    def __init__(self, group: Callable[[], Group]) -> None:
         self._group = group
         self._remembered = OrderedDict[bytes, tuple[bytes, float]]()
 
@@ -89,17 +89,16 @@ class Fingerprints:
             NotCommitted: The group is needed and did not answer. The request was not started.
         """
         check_request_id(key)
-        record, is_first, kept = None, False, None
-        if self._group is not None:
-            group = self._group()
-            kept = group.once.known_first(_open_record(group, scope, key), key)
-            may_ask = _has_room(group) and (needs_majority or _is_reachable(group))
-            if may_ask and self._recall(scope, key) in (None, fingerprint):
-                own: list[object] = [fingerprint, group.new_id()]
-                wait_s = timeout_s if needs_majority else min(timeout_s / 2, OPTIONAL_WAIT_S)
-                with suppress(*(() if needs_majority else (Unavailable,))):
-                    record, kept = await _store(group, scope, key, own, wait_s)
-                    is_first = kept == own and self._recall(scope, key) is None
+        record, is_first = None, False
+        group = self._group()
+        kept = group.once.known_first(_open_record(group, scope, key), key)
+        may_ask = _has_room(group) and (needs_majority or _is_reachable(group))
+        if may_ask and self._recall(scope, key) in (None, fingerprint):
+            own: list[object] = [fingerprint, group.new_id()]
+            wait_s = timeout_s if needs_majority else min(timeout_s / 2, OPTIONAL_WAIT_S)
+            with suppress(*(() if needs_majority else (Unavailable,))):
+                record, kept = await _store(group, scope, key, own, wait_s)
+                is_first = kept == own and self._recall(scope, key) is None
         known = self._recall(scope, key) if kept is None else kept[0]
         if known is None:
             known, is_first = fingerprint, True
@@ -111,9 +110,7 @@ class Fingerprints:
         if not claim.is_first:
             return
         self._remembered.pop(key_of(claim.scope, claim.key), None)
-        if claim.record is None or self._group is None:
-            return
-        if claim.record != _record(claim.scope, RELEASES_MAX_TIMES):
+        if claim.record is not None and claim.record != _record(claim.scope, RELEASES_MAX_TIMES):
             with suppress(Unavailable):  # The key stays bound, which is safe.
                 once = self._group().once
                 await once.first(_released(claim.record), claim.key, True, OPTIONAL_WAIT_S)

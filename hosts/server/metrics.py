@@ -196,12 +196,12 @@ def _histogram(what: str, labels: tuple[str, ...], rows: Mapping[Any, Any]) -> M
 
 def _method_samples(row: Mapping[str, Any]) -> Iterator[Sample]:
     labels = (("class", row["kind"]), ("method", row["method"]))
-    yield "quorate_method_failed_total", labels, float(row["failed"])
+    yield "quorate_method_failed_total", labels, row["failed"]
     if goal := row.get("goal"):
-        yield "quorate_method_late_total", labels, float(row["late"])
+        yield "quorate_method_late_total", labels, row["late"]
         yield "quorate_method_goal_seconds", labels, goal["ms"] / 1000
-        yield "quorate_method_goal_ratio", labels, float(goal["ratio"])
-        yield "quorate_method_goal_met", labels, float(goal["met"])
+        yield "quorate_method_goal_ratio", labels, goal["ratio"]
+        yield "quorate_method_goal_met", labels, goal["met"]
 
 
 def _status_samples(status: Mapping[str, Any]) -> Iterator[Sample]:
@@ -210,18 +210,18 @@ def _status_samples(status: Mapping[str, Any]) -> Iterator[Sample]:
     yield "quorate_has_leader", (), float(status.get("leader") is not None)
     for name in ("term", "commit_index", "applied_index", "last_index", "revision"):
         if isinstance(status.get(name), int):
-            yield f"quorate_{name}", (), float(status[name])
+            yield f"quorate_{name}", (), status[name]
     certificates: Mapping[str, Any] = status.get("certificates") or {}
     for whose in ("own", "authority"):
         ends_at = certificates.get(f"{whose}_ends_at")
         if ends_at is not None:
             label = (("certificate", whose),)
-            yield "quorate_certificate_ends_timestamp_seconds", label, float(ends_at)
+            yield "quorate_certificate_ends_timestamp_seconds", label, ends_at
     if certificates:
         yield "quorate_certificate_files_refused", (), float(bool(certificates["problem"]))
     for member in status.get("members", ()):
         if isinstance(member.get("lag"), int):
-            yield "quorate_member_lag_entries", (("member", member["id"]),), float(member["lag"])
+            yield "quorate_member_lag_entries", (("member", member["id"]),), member["lag"]
 
 
 def _families(samples: Iterable[Sample], host: str) -> list[Metric]:

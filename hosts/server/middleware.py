@@ -137,7 +137,7 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
             log.exception("%s %s failed", request.method, request.path)
             outcome = "not_applied" if request.method in SAFE else "unknown"
             detail = "an unexpected error on this host; see its log"
-            return refuse({**plain(500, "InternalError", detail), "outcome": outcome})
+            return refuse(plain(500, "InternalError", detail, outcome=outcome))
 
     return gate
 
@@ -230,9 +230,8 @@ def _not_heeded(request: web.Request, operation: Operation) -> web.Response | No
 
 
 def _late(request: web.Request) -> QuorateError:
-    if request.method in SAFE:
-        return Timeout(f"{request.method} {request.path}: no answer by the deadline")
-    return OutcomeUnknown(f"{request.method} {request.path}: no answer by the deadline")
+    kind = Timeout if request.method in SAFE else OutcomeUnknown
+    return kind(f"{request.method} {request.path}: no answer by the deadline")
 
 
 def _http_problem(error: web.HTTPException) -> web.Response:
@@ -252,6 +251,5 @@ def _leader_hint(host: Host, error: QuorateError) -> dict[str, Any] | None:
     leader = error.leader or host.status().get("leader")
     if leader is None:
         return None
-    hint: dict[str, Any] = {"host": leader}
     admin = admin_address_of(host, leader)
-    return {**hint, "admin": admin} if admin else hint
+    return {"host": leader, "admin": admin} if admin else {"host": leader}

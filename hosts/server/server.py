@@ -78,11 +78,10 @@ def application(
     app[FINGERPRINTS] = Fingerprints(lambda: host.runtime.group)
     trace = app[TRACE] = AuditLog(logs_data=host.settings.audit_data_writes)
     client_connections = app[CLIENT_CONNECTIONS] = ClientConnections(connections_max, monotonic)
-    files = {} if certificates is None else {"certificates": certificates}
     app[metrics.COUNTS] = lambda: {
         **client_connections.statistics(),
         **trace.statistics(),
-        **{name: held.status() for name, held in files.items()},
+        **({} if certificates is None else {"certificates": certificates.status()}),
     }
     health = app[metrics.HEALTH] = metrics.HealthSampler(host)
     app.on_cleanup.append(health.close)
@@ -225,10 +224,11 @@ async def start_server(host: Host, address: str) -> AdminServer:
     await runner.setup()
     try:
         socks = await bind(name, number)
-    except (OSError, UnicodeError, asyncio.CancelledError) as error:
+    except (OSError, UnicodeError) as error:
         await runner.cleanup()
-        if isinstance(error, OSError | UnicodeError):
-            raise ConfigError(f"admin address {address!r} cannot be used: {error}") from error
+        raise ConfigError(f"admin address {address!r} cannot be used: {error}") from error
+    except asyncio.CancelledError:
+        await runner.cleanup()
         raise
     make = cast("Callable[[], asyncio.Protocol]", runner.server)
     context = None if certificates is None else lambda: certificates.server

@@ -26,7 +26,6 @@ from quorate.hosts.operations.problems import problem
 from quorate.hosts.operations.runs import FollowPieces, FollowRun, described, find
 from quorate.hosts.operations.snapshots import BackupRequest
 from quorate.hosts.operations.topics import WatchTopic, shown
-from quorate.hosts.server import parsing
 from quorate.hosts.server.listener import visit_of
 from quorate.hosts.server.middleware import CLIENT_CONNECTIONS
 from quorate.hosts.server.parsing import is_number, wants_events
@@ -264,7 +263,7 @@ def resume_point(last_id: str | None, from_revision: int | None) -> tuple[int | 
     if not last_id:
         return from_revision, 0
     revision, _, position = last_id.partition(".")
-    if not (parsing.is_number(revision) and parsing.is_number(position)):
+    if not (is_number(revision) and is_number(position)):
         raise UsageError(
             f"Last-Event-ID {last_id!r:.60}: expected the ID of an event of this stream"
         )
