@@ -17,7 +17,9 @@ async def store(host, id_, **fields):
 
 async def test_health_names_suspended_runs_and_reads_no_ended_run(monkeypatch):
     read = []
-    monkeypatch.setattr(index, "read_run", lambda data: read.append(data) or rows.read_run(data))
+    monkeypatch.setattr(
+        index, "stored_run", lambda machine, id_: read.append(id_) or rows.stored_run(machine, id_)
+    )
     async with running() as cluster:
         host = cluster.hosts["b"]
         for number in range(20):
