@@ -217,9 +217,12 @@ class Cache(PublicApi):
         machine = await self._group.read_point(level or self.options.level, timeout)
         lookup = self._reader.lookup(machine, cache_options.check_key(key))
         entry = lookup.entry
-        if entry is None or entry.failed or self._reader.verdict(machine, key, lookup) != "fresh":
-            return own_copy(default)
-        if await self._is_outdated(entry):
+        if (
+            entry is None
+            or entry.failed
+            or self._reader.verdict(machine, key, lookup) != "fresh"
+            or await self._is_outdated(entry)
+        ):
             return own_copy(default)
         self._index.touch(key)
         self._counts["hits"] += 1

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from contextlib import suppress
+from typing import NamedTuple
 
 from quorate.consistency.cache.cache_lookup import CacheLookup
 from quorate.consistency.cache.records import (
@@ -163,16 +164,11 @@ class CacheCommands:
     async def close(self, *, give_up: bool) -> None:
         """Stop. With `give_up`, revoke the lease so that others need not wait for it to expire."""
         self._closed = True
-        tasks: list[asyncio.Task[Any]] = [*self._releasing]
-        tasks += [self._granting] if self._granting is not None else []
-        await cancel_and_wait(tasks)
+        await cancel_and_wait([task for task in (*self._releasing, self._granting) if task])
         lease, self._lease = self._lease, None
-        hangs = bool(self.live) and lease is not None and not lease.lost
-        if give_up and hangs and lease is not None and not self._group.stopped:
-            try:
+        if give_up and self.live and lease and not lease.lost and not self._group.stopped:
+            with suppress(QuorateError):  # the lease will expire
                 await lease.revoke(timeout=CLOSE_TIMEOUT_S)
-            except QuorateError:
-                return  # the lease will expire
 
     # --- helpers ----------------------------------------------------------------------------------
 

@@ -24,6 +24,7 @@ from quorate.consistency.cache.records import (
 from quorate.core.errors import Compacted, QuorateError, Stopped
 from quorate.core.group.group import Group
 from quorate.core.group.watch import Event, Watch
+from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import cancel_and_wait
 
 LOAD_PAGE_RECORDS = 64
@@ -149,12 +150,14 @@ class CacheWatcher:
     def _on_flight(self, key: str, record: object, revision: int) -> None:
         if isinstance(record, ComputeFailure):
             self._tell(key, ComputationFailed(record.kind, record.text), revision)
-        elif isinstance(record, Flight):
-            self._tell(key, None, revision)  # taken over
-            if record.host == self.group.host_id and record.id not in self.commands.live:
-                self.commands.release_soon(key, record)
-        else:
-            self._tell(key, None, revision)
+            return
+        self._tell(key, None, revision)  # the flight has ended, or was taken over
+        if (
+            isinstance(record, Flight)
+            and record.host == self.group.host_id
+            and record.id not in self.commands.live
+        ):
+            self.commands.release_soon(key, record)
 
     def _add(self, key: str, revision: int, entry: Entry, age_s: float) -> None:
         before = self.index.next_due_at()
@@ -190,14 +193,13 @@ class CacheWatcher:
                 await self._sweep_once(now)
                 continue
             self._wake.clear()
-            timer = None
+            timer = NO_TIMER
             if due_at is not None:
                 timer = self.group.scheduler.call_later(max(0.001, due_at - now), self._wake.set)
             try:
                 await self._wake.wait()
             finally:
-                if timer is not None:
-                    timer.cancel()
+                timer.cancel()
 
     async def _sweep_once(self, now: float) -> None:
         found, evicted = self.index.take_due(now, SWEEP_BATCH_ENTRIES)

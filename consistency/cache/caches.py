@@ -49,11 +49,11 @@ class Caches:
 
     def _agree(self, cache: Cache, options: CacheOptions) -> None:
         """Reject different options, unless the cache was first opened without any."""
-        if cache.name in self._configured and options != cache.options:
-            raise ConfigError(f"cache {cache.name!r} is open with other options: {cache.options}")
         if cache.name not in self._configured:
             self._configured.add(cache.name)
             cache.reconfigure(options)
+        elif options != cache.options:
+            raise ConfigError(f"cache {cache.name!r} is open with other options: {cache.options}")
 
     async def stop(self, *, give_up: bool = True) -> None:
         """Close all caches. Idempotent. See `Cache.close` for `give_up`."""

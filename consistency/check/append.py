@@ -59,7 +59,7 @@ def check(history: History) -> Verdict:
 
     Raises `MalformedHistory` for an unknown operation or an element that is appended twice.
     """
-    anomalies, _ = _anomalies(history.operations)
+    anomalies = _anomalies(history.operations)
     example: History | None = None
     if anomalies:
         example = history.only(_smallest(history.operations, anomalies[0]))
@@ -68,7 +68,7 @@ def check(history: History) -> Verdict:
     )
 
 
-def _anomalies(operations: Sequence[Operation]) -> tuple[list[Anomaly], list[Txn]]:
+def _anomalies(operations: Sequence[Operation]) -> list[Anomaly]:
     txns = [_take_apart(op) for op in operations]
     writers = _writers(txns)
     found: list[Anomaly] = []
@@ -80,8 +80,8 @@ def _anomalies(operations: Sequence[Operation]) -> tuple[list[Anomaly], list[Txn
     found += _lost(txns, orders)
     if not clashes:
         graph = _graph(txns, writers, orders)
-        found += cycles.check(graph, [txn.op for txn in txns], real=len(txns))
-    return found, txns
+        found += cycles.check(graph, [txn.op for txn in txns])
+    return found
 
 
 # --- one transaction ------------------------------------------------------------------------------
@@ -310,8 +310,7 @@ def _smallest(operations: Sequence[Operation], anomaly: Anomaly) -> list[Operati
     """Find a small set of transactions whose projection has an anomaly of the same kind."""
 
     def fails(kept: Sequence[Operation]) -> bool:
-        found, _ = _anomalies(project(kept))
-        return any(one.kind == anomaly.kind for one in found)
+        return any(one.kind == anomaly.kind for one in _anomalies(project(kept)))
 
     if anomaly.kind == "phantom-element":
         return list(anomaly.operations)

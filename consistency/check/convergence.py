@@ -22,14 +22,16 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from quorate.consistency.check import sets_and_counters
-from quorate.consistency.check.history import History, Key, MalformedHistory, Operation
+from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.register_convergence import (
     check_feed,
     check_register,
     check_siblings,
+    saw,
 )
 from quorate.consistency.check.sets_and_counters import elements
 from quorate.consistency.check.timeline import cite
+from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
@@ -77,7 +79,7 @@ def check(history: History, *, remove_wins: bool = False) -> Verdict:
         if one.drop_early():
             doubts.append(f"{one.key!r}: a final read began before the last update had ended")
         found += _diverged(one) + _lost_or_found(one, remove_wins=remove_wins)
-        if one.words & {"write"} and feeds:
+        if "write" in one.words and feeds:
             found += check_feed(one.key, one.updates, one.finals, feeds)
         if one.updates and not one.finals and not one.digests:
             doubts.append(f"{one.key!r}: no final read: end with one on every replica")
@@ -89,8 +91,8 @@ def _collect(history: History) -> tuple[dict[Key, KeyHistory], list[Operation]]:
     feeds: list[Operation] = []
     for op in history.operations:
         if op.f not in UPDATES and op.f not in READS:
-            raise MalformedHistory(
-                f"{op.where}: the crdt model supports {', '.join((*UPDATES, *READS))}, not {op.f!r}"
+            raise malformed(
+                op, f"the crdt model supports {', '.join((*UPDATES, *READS))}, not {op.f!r}"
             )
         one = keys.setdefault(op.key, KeyHistory(op.key))
         if op.f in UPDATES:
@@ -115,13 +117,11 @@ def _diverged(one: KeyHistory) -> list[Anomaly]:
     }
     found: list[Anomaly] = []
     for reads in (one.finals, one.digests):
-        first = reads[0] if reads else None
         for read in reads[1:]:
-            if first is None or _same(first.result, read.result, unordered=unordered):
-                continue
-            text = f"{cite(first)} and {cite(read)} differ"
-            found.append(Anomaly("diverged", text, (first, read)))
-            break
+            if not _same(reads[0].result, read.result, unordered=unordered):
+                text = f"{cite(reads[0])} and {cite(read)} differ"
+                found.append(Anomaly("diverged", text, (reads[0], read)))
+                break
     return found
 
 
@@ -139,10 +139,11 @@ def _lost_or_found(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
     if one.words & {*ADDS, "remove"}:
         return _collection(one, remove_wins=remove_wins)
     if one.words & set(COUNTS):
-        wrong = [
-            sets_and_counters.wrong_count(read, one.updates, final=True) for read in one.finals
+        return [
+            anomaly
+            for read in one.finals
+            for anomaly in sets_and_counters.wrong_count(read, one.updates, final=True)
         ]
-        return [anomaly for anomalies in wrong for anomaly in anomalies]
     if "write" in one.words:
         return check_register(one.updates, one.finals)
     if "assign" in one.words:
@@ -218,7 +219,7 @@ def _survivor(
 
 def _may_know(remove: Operation, add: Operation) -> bool:
     if add.dot is not None and remove.versions is not None:
-        return remove.versions.get(add.dot[0], 0) >= add.dot[1]
+        return saw(remove, add)
     return not remove.ended < add.invoked
 
 
@@ -237,7 +238,7 @@ class _Knowledge:
 
     def certainly(self, remove: Operation, add: Operation) -> bool:
         if add.dot is not None and remove.versions is not None:
-            return remove.versions.get(add.dot[0], 0) >= add.dot[1]
+            return saw(remove, add)
         element = freeze(add.value)
         if remove.host is not None and len(self._adds[element]) == 1:
             shown = self._shown.get((remove.host, element))

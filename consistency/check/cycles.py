@@ -20,8 +20,8 @@ ALL = frozenset({"ww", "wr", "rw"})
 TIMED = frozenset({"rt"})
 
 
-def check(graph: Graph, operations: Sequence[Operation], *, real: int) -> list[Anomaly]:
-    """Return the most severe cycle of each component. Nodes from `real` up are not operations."""
+def check(graph: Graph, operations: Sequence[Operation]) -> list[Anomaly]:
+    """Return the most severe cycle of each component. Nodes after the operations are spare."""
     found: list[Anomaly] = []
     reported: set[int] = set()
     for kinds, single, name in (
@@ -41,7 +41,7 @@ def check(graph: Graph, operations: Sequence[Operation], *, real: int) -> list[A
             cycle = _cycle(graph, set(component), kinds, single=single)
             if cycle is not None:
                 reported |= set(component)
-                found.append(_anomaly(name, cycle, operations, real))
+                found.append(_anomaly(name, cycle, operations))
     return found
 
 
@@ -65,8 +65,8 @@ def _cycle(
     )
 
 
-def _anomaly(name: str, cycle: list[Edge], operations: Sequence[Operation], real: int) -> Anomaly:
-    nodes = [edge.source for edge in cycle if edge.source < real]
+def _anomaly(name: str, cycle: list[Edge], operations: Sequence[Operation]) -> Anomaly:
+    nodes = [edge.source for edge in cycle if edge.source < len(operations)]
     labels = {node: f"T{number + 1}" for number, node in enumerate(nodes)}
     parts: list[str] = []
     for edge in cycle:

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from itertools import islice
+from typing import Any, NamedTuple
 
 
 class Edge(NamedTuple):
@@ -103,9 +104,7 @@ class Graph:
     ) -> list[Edge] | None:
         """Return the shortest cycle found over allowed edges that starts in `firsts`."""
         best: list[Edge] | None = None
-        for number, first in enumerate(firsts):
-            if number >= tries_max:
-                break
+        for first in islice(firsts, tries_max):
             rest = self.path(first.target, first.source, allowed)
             if rest is not None and (best is None or len(rest) + 1 < len(best)):
                 best = [first, *rest]
@@ -121,3 +120,10 @@ def _walk(came: dict[int, Edge | None], target: int) -> list[Edge]:
         path.append(edge)
         edge = came[edge.source]
     return path[::-1]
+
+
+def root_of(parents: dict[Any, Any], node: Any) -> Any:
+    """Return the root of `node` in a union-find forest. An unknown node becomes a root."""
+    while parents.setdefault(node, node) != node:
+        node = parents[node]
+    return node

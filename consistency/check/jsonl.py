@@ -24,7 +24,6 @@ TYPES: dict[str, Literal["invoke", "ok", "fail", "unknown"]] = {
 """`info` is Jepsen's word for unknown."""
 TEXTS = ("f", "level", "session", "host", "error")
 FIELDS = ("type", "process", "time", "key", "value", "witness", "dot", "versions", "shown", *TEXTS)
-KNOWN = frozenset(FIELDS)
 
 
 def dump(event: Event) -> str:
@@ -122,7 +121,7 @@ def _kind(value: object) -> str:
 
 def _fields(body: dict[str, Any], number: int) -> Event:
     for name in body:
-        if name not in KNOWN:
+        if name not in FIELDS:
             raise MalformedHistory(
                 f"line {number}: unknown field {name!r}: an event has {', '.join(FIELDS)}"
             )

@@ -18,7 +18,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any, cast
 
-from quorate.consistency.check.history import NEVER, MalformedHistory, Operation
+from quorate.consistency.check.graph import root_of
+from quorate.consistency.check.history import NEVER, Operation
 from quorate.consistency.check.model import Compiled, Rounds
 from quorate.consistency.check.validation import listed, malformed, pair, rows
 from quorate.consistency.check.values import freeze, show
@@ -96,20 +97,15 @@ class KeyValue:
     def partition(self, operations: Sequence[Operation]) -> list[tuple[str, list[Operation]]]:
         above: dict[Any, Any] = {}
 
-        def root(key: Any) -> Any:
-            while above.setdefault(key, key) != key:
-                key = above[key]
-            return key
-
         keyed = [(op, keys_of(op)) for op in operations]
         for _, keys in keyed:
             for key in keys[1:]:
-                above[root(key)] = root(keys[0])
+                above[root_of(above, key)] = root_of(above, keys[0])
         parts: dict[Any, list[Operation]] = {}
         names: dict[Any, dict[Any, None]] = {}
         for op, keys in keyed:
             if keys:
-                part = root(keys[0])
+                part = root_of(above, keys[0])
                 parts.setdefault(part, []).append(op)
                 names.setdefault(part, {}).update(dict.fromkeys(keys))
         return [(_named(list(names[part])), ops) for part, ops in parts.items()]
@@ -119,7 +115,7 @@ class KeyValue:
         kept = [op for op in operations if op.outcome != "fail"]
         codes = [_code(op, slots) for op in kept]
         useful = _useful(kept, codes)
-        reads = [all(do[0] == "get" for do in (*codes[i][1], *codes[i][2])) for i in useful]
+        reads = [all(do[0] == "get" for do in _steps(codes[i])) for i in useful]
         return Compiled(
             [kept[i] for i in useful],
             [codes[i] for i in useful],
@@ -136,10 +132,10 @@ class KeyValue:
         for op in operations:
             if op.outcome != "fail":
                 codes.append((op, code := _code(op, slots)))
-                attempted.update(do[2] for do in (*code[1], *code[2]) if do[0] == "put")
+                attempted.update(do[2] for do in _steps(code) if do[0] == "put")
         found: list[Anomaly] = []
         for op, code in codes:
-            for do in (*code[1], *code[2]):
+            for do in _steps(code):
                 if do[0] == "get" and do[3] != ANY and do[3] not in attempted:
                     text = f"{op.where} saw a value that nobody wrote"
                     found.append(Anomaly("phantom-value", text, (op,)))
@@ -167,6 +163,11 @@ def _named(keys: list[Any]) -> str:
     return f"key {keys[0]!r}" if len(keys) == 1 else f"keys {', '.join(map(repr, keys))}"
 
 
+def _steps(code: KvCode) -> tuple[Do, ...]:
+    """Return the operations of both branches."""
+    return code[1] + code[2]
+
+
 def _useful(operations: list[Operation], codes: list[KvCode]) -> list[int]:
     """Omit unknown operations that cannot affect the result: reads and unobserved writes."""
     plain = _plain(codes)
@@ -174,7 +175,7 @@ def _useful(operations: list[Operation], codes: list[KvCode]) -> list[int]:
     useful: list[int] = []
     for i, (op, code) in enumerate(zip(operations, codes, strict=True)):
         if op.ended == NEVER:
-            if all(do[0] == "get" for do in (*code[1], *code[2])):
+            if all(do[0] == "get" for do in _steps(code)):
                 continue
             if plain and not code[0] and _blind(code, seen):
                 continue
@@ -220,9 +221,7 @@ def keys_of(op: Operation) -> list[Any]:
     if op.f in SINGLE:
         return [op.key]
     if op.f != "txn":
-        raise MalformedHistory(
-            f"{op.where}: the kv model supports get, put, delete, cas and txn, not {op.f!r}"
-        )
+        raise malformed(op, f"the kv model supports get, put, delete, cas and txn, not {op.f!r}")
     compares, then, otherwise = _branches(op)
     keys = [compare[0] for compare in compares] + [do[1] for do in (*then, *otherwise)]
     return list(dict.fromkeys(keys))

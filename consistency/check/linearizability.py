@@ -18,7 +18,7 @@ from quorate.consistency.check.history import NEVER, History, Operation, cut
 from quorate.consistency.check.model import Compiled, Model
 from quorate.consistency.check.timeline import describe
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
-from quorate.consistency.check.wgl import STEPS_MAX, Search, search
+from quorate.consistency.check.wgl import STEPS_MAX, Search
 
 ROUNDS_MAX = 3
 LYING_TRIES_MAX = 200
@@ -67,7 +67,7 @@ def _check_part(model: Model, name: str, operations: list[Operation], so_far: _C
     if signs:
         so_far.anomalies += signs + witnessed.anomalies
         return
-    found = search(compiled.calls(), compiled.initial, compiled.step, max(0, so_far.steps_left))
+    found = compiled.search(max(0, so_far.steps_left))
     so_far.steps_left -= found.steps
     if found.linearizable is False:
         example = so_far.example
@@ -91,8 +91,7 @@ def _lying(model: Model, operations: Sequence[Operation]) -> list[Operation]:
         compiled = model.compile(kept)
         if reported_order.check(compiled, SHRINK_STEPS_MAX).word != "wrong":
             return False
-        found = search(compiled.calls(), compiled.initial, compiled.step, SHRINK_STEPS_MAX)
-        return found.linearizable is True
+        return compiled.search(SHRINK_STEPS_MAX).linearizable is True
 
     if not fails(operations):
         return list(operations)
@@ -111,9 +110,7 @@ def _refuted(name: str, compiled: Compiled, found: Search, example: Sequence[Ope
 
 def refutes(model: Model, operations: Sequence[Operation]) -> bool:
     """Whether the search refutes these operations within the budget of one try."""
-    compiled = model.compile(operations)
-    found = search(compiled.calls(), compiled.initial, compiled.step, SHRINK_STEPS_MAX)
-    return found.linearizable is False
+    return model.compile(operations).search(SHRINK_STEPS_MAX).linearizable is False
 
 
 def smallest(model: Model, operations: Sequence[Operation]) -> list[Operation]:

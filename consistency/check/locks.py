@@ -12,9 +12,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from quorate.consistency.check.history import History, MalformedHistory, Operation
+from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.sets_and_counters import by_key
 from quorate.consistency.check.timeline import cite
+from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 
@@ -41,7 +42,7 @@ def _granted(op: Operation) -> bool:
 def _token(op: Operation) -> int:
     token = op.result if op.f == "acquire" else op.value
     if not isinstance(token, int) or isinstance(token, bool):
-        raise MalformedHistory(f"{op.where}: the token of {op.f} must be an integer, not {token!r}")
+        raise malformed(op, f"the token of {op.f} must be an integer, not {token!r}")
     return token
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 from quorate.consistency.check.history import Operation
 from quorate.consistency.check.verdict import Anomaly
-from quorate.consistency.check.wgl import Call, Code, State, Step
+from quorate.consistency.check.wgl import Call, Code, Search, State, Step, search
 
 
 class Compiled(NamedTuple):
@@ -32,6 +32,10 @@ class Compiled(NamedTuple):
             Call(op.invoked, op.ended, self.codes[i], self.reads[i], needs[i], gives[i])
             for i, op in enumerate(self.operations)
         ]
+
+    def search(self, steps_max: int) -> Search:
+        """Search for a linearization of the operations."""
+        return search(self.calls(), self.initial, self.step, steps_max)
 
 
 Rounds = list[list[list[Operation]]]

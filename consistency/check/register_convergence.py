@@ -19,12 +19,12 @@ from quorate.consistency.check.verdict import Anomaly
 def replaced(op: Operation, writes: Sequence[Operation]) -> Operation | None:
     """An acknowledged write that had seen `op`."""
     for other in writes:
-        if other is not op and other.outcome == "ok" and _saw(other, op):
+        if other is not op and other.outcome == "ok" and saw(other, op):
             return other
     return None
 
 
-def _saw(other: Operation, op: Operation) -> bool:
+def saw(other: Operation, op: Operation) -> bool:
     if op.dot is None or other.versions is None:
         return False
     return other.versions.get(op.dot[0], 0) >= op.dot[1]
@@ -33,13 +33,18 @@ def _saw(other: Operation, op: Operation) -> bool:
 def _alive(op: Operation, writes: Sequence[Operation]) -> bool:
     """Return whether no write, even with an unknown outcome, could have replaced `op`."""
     return op.dot is not None and not any(
-        other is not op and (other.versions is None or _saw(other, op)) for other in writes
+        other is not op and (other.versions is None or saw(other, op)) for other in writes
     )
 
 
 def _written(updates: Sequence[Operation]) -> tuple[list[Operation], dict[Hashable, Operation]]:
     writes = [op for op in updates if op.outcome != "fail"]
     return writes, {freeze(op.value): op for op in writes}
+
+
+def _superseded(writer: Operation, newer: Operation, read: Operation) -> Anomaly:
+    text = f"{cite(read)} shows {cite(writer)}, which {cite(newer)} had replaced"
+    return Anomaly("superseded-write", text, (writer, newer, read))
 
 
 def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) -> list[Anomaly]:
@@ -59,8 +64,7 @@ def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) ->
         else:
             newer = replaced(writer, writes)
             if newer is not None and freeze(newer.value) != freeze(writer.value):
-                text = f"{cite(read)} shows {cite(writer)}, which {cite(newer)} had replaced"
-                found.append(Anomaly("superseded-write", text, (writer, newer, read)))
+                found.append(_superseded(writer, newer, read))
     return found
 
 
@@ -77,8 +81,7 @@ def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) ->
                 text = f"{cite(read)} shows {show(value)}, which nobody wrote"
                 found.append(Anomaly("phantom-value", text, (read,)))
             elif newer is not None:
-                text = f"{cite(read)} shows {cite(writer)}, which {cite(newer)} had replaced"
-                found.append(Anomaly("superseded-write", text, (writer, newer, read)))
+                found.append(_superseded(writer, newer, read))
         for op in writes:
             if op.outcome == "ok" and freeze(op.value) not in shown and _alive(op, writes):
                 text = f"{cite(op)} was acknowledged and never replaced: {cite(read)} lacks it"

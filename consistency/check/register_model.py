@@ -10,9 +10,10 @@ from collections.abc import Sequence
 from typing import Any, cast
 
 from quorate.consistency.check import unique_registers
-from quorate.consistency.check.history import NEVER, MalformedHistory, Operation
+from quorate.consistency.check.graph import root_of
+from quorate.consistency.check.history import NEVER, Operation
 from quorate.consistency.check.model import Compiled, Rounds
-from quorate.consistency.check.validation import pair
+from quorate.consistency.check.validation import malformed, pair
 from quorate.consistency.check.values import ValueInterner
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import Code, State
@@ -94,18 +95,16 @@ class Register:
             return [useless + watching]
         union: dict[int, int] = {}
 
-        def root(value: int) -> int:
-            while union.setdefault(value, value) != value:
-                value = union[value]
-            return value
-
         for _, (what, value, new) in pairs:
             if what in (SWAP, MAYBE):
-                union[root(value)] = root(new)
+                union[root_of(union, value)] = root_of(union, new)
         groups: dict[int, list[Operation]] = {}
         for op, (_, value, _) in pairs:
-            groups.setdefault(root(value), []).append(op)
-        return [useless + watching, [g for value, g in groups.items() if value != root(initial)]]
+            groups.setdefault(root_of(union, value), []).append(op)
+        return [
+            useless + watching,
+            [g for value, g in groups.items() if value != root_of(union, initial)],
+        ]
 
 
 def _gives(code: RegisterCode) -> int | None:
@@ -119,16 +118,16 @@ def _matters(op: Operation) -> bool:
 
 def _check(op: Operation) -> None:
     if op.f not in ("read", "write", "cas"):
-        raise MalformedHistory(
-            f"{op.where}: a register supports read, write and cas, not {op.f!r}: choose another "
-            f"--model, or leave this operation out"
+        raise malformed(
+            op,
+            f"a register supports read, write and cas, not {op.f!r}: choose another "
+            f"--model, or leave this operation out",
         )
     if op.f == "cas":
         pair(op, op.value, "cas takes [expected, new]")
         if op.outcome == "ok" and op.result not in (None, True, False):
-            raise MalformedHistory(
-                f"{op.where}: cas must return true or false, not {op.result!r}: record whether it "
-                f"swapped"
+            raise malformed(
+                op, f"cas must return true or false, not {op.result!r}: record whether it swapped"
             )
 
 

@@ -17,10 +17,10 @@ from quorate.consistency.check.history import (
     NEVER,
     History,
     Key,
-    MalformedHistory,
     Operation,
 )
 from quorate.consistency.check.timeline import cite
+from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.values import freeze, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
@@ -34,9 +34,10 @@ def by_key(history: History, known: tuple[str, ...], model: str) -> dict[Key, li
     keys: dict[Key, list[Operation]] = {}
     for op in history.operations:
         if op.f not in known:
-            raise MalformedHistory(
-                f"{op.where}: a {model} supports {', '.join(known)}, not {op.f!r}: choose another "
-                f"--model, or leave this operation out"
+            raise malformed(
+                op,
+                f"a {model} supports {', '.join(known)}, not {op.f!r}: choose another "
+                f"--model, or leave this operation out",
             )
         keys.setdefault(op.key, []).append(op)
     return keys
@@ -56,9 +57,7 @@ def elements(op: Operation) -> list[Any]:
     if op.result is None:
         return []
     if not isinstance(op.result, list | tuple | set | frozenset):
-        raise MalformedHistory(
-            f"{op.where}: a read must return a list of elements, not {op.result!r}"
-        )
+        raise malformed(op, f"a read must return a list of elements, not {op.result!r}")
     return list(cast("list[Any]", op.result))
 
 
@@ -74,8 +73,8 @@ def check_set(history: History) -> Verdict:
         tried: dict[Hashable, Operation] = {}
         for op in adds:
             if freeze(op.value) in tried:
-                raise MalformedHistory(
-                    f"{op.where}: {show(op.value)} is added a second time: add every element once"
+                raise malformed(
+                    op, f"{show(op.value)} is added a second time: add every element once"
                 )
             tried[freeze(op.value)] = op
         for op in reads:
@@ -139,7 +138,7 @@ def amount(op: Operation) -> int:
     """Return the signed amount of an update. Raises `MalformedHistory`."""
     by = 1 if op.value is None else op.value
     if not isinstance(by, int) or isinstance(by, bool):
-        raise MalformedHistory(f"{op.where}: {op.f} takes a whole number, not {op.value!r}")
+        raise malformed(op, f"{op.f} takes a whole number, not {op.value!r}")
     return -by if op.f == "decrement" else by
 
 
@@ -149,9 +148,7 @@ def wrong_count(read: Operation, updates: Sequence[Operation], *, final: bool) -
     A final or strong read must include every update that was acknowledged before it began.
     """
     if not isinstance(read.result, int) or isinstance(read.result, bool):
-        raise MalformedHistory(
-            f"{read.where}: a counter read must return an integer, not {read.result!r}"
-        )
+        raise malformed(read, f"a counter read must return an integer, not {read.result!r}")
     must = 0
     may: list[int] = []
     for op in updates:
@@ -175,8 +172,6 @@ def _reachable(wanted: int, amounts: Sequence[int]) -> bool:
     sums = {0}
     for one in amounts:
         sums |= {before + one for before in sums}
-        if wanted in sums:
-            return True
-        if len(sums) > SUMS_MAX:
+        if wanted in sums or len(sums) > SUMS_MAX:
             return True
     return wanted in sums

@@ -15,9 +15,9 @@ from bisect import bisect_left, bisect_right
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from quorate.consistency.check.history import History, Key, MalformedHistory, Operation
+from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.timeline import cite
-from quorate.consistency.check.validation import number
+from quorate.consistency.check.validation import malformed, number
 from quorate.consistency.check.values import Actor, Versions
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
@@ -76,9 +76,7 @@ def _unreachable(op: Operation) -> list[Actor]:
         return []
     actors: object = cast("dict[str, Any]", op.value).get("unreachable", [])
     if not isinstance(actors, list):
-        raise MalformedHistory(
-            f'{op.where}: "unreachable" must be a list of actors: {actors!r:.60}'
-        )
+        raise malformed(op, f'"unreachable" must be a list of actors: {actors!r:.60}')
     return cast("list[Actor]", actors)
 
 
@@ -92,9 +90,10 @@ def _bound(
         own_versions = number(op, own.get("versions", bound_versions), wanted)
         bound_versions = None if own_versions is None else int(own_versions)
     if bound_ms is None and bound_versions is None:
-        raise MalformedHistory(
-            f"{op.where}: this read has no bound: give --bound-ms or --bound-versions, or record "
-            f'{{"ms": ..., "versions": ...}} as its value'
+        raise malformed(
+            op,
+            "this read has no bound: give --bound-ms or --bound-versions, or record "
+            '{"ms": ..., "versions": ...} as its value',
         )
     return bound_ms, bound_versions
 

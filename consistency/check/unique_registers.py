@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
@@ -32,7 +32,6 @@ class _Cluster:
 
     value: int
     writer: Operation | None = None
-    observers: list[Operation] = field(default_factory=list[Operation])
     low: int = NEVER
     """The earliest end."""
     high: int = -1
@@ -63,7 +62,6 @@ def check(
     clusters: dict[int, _Cluster] = {initial: _Cluster(initial, low=-1)}
     observed: list[tuple[Operation, int]] = []
     conclusive = True
-    written: set[int] = {initial}
     for op, (what, value, new) in zip(operations, codes, strict=True):
         if what in (READ, SWAP):
             observed.append((op, value))
@@ -72,9 +70,8 @@ def check(
         elif what != READ:
             conclusive = conclusive and what == WRITE
             output = value if what == WRITE else new
-            if output in written:
+            if output in clusters:
                 return [], False
-            written.add(output)
             clusters[output] = _Cluster(output, op)
             clusters[output].add(op)
     found: list[Anomaly] = []
@@ -88,7 +85,6 @@ def check(
             text = f"{cite(op)} ended before {cite(cluster.writer)} began"
             found.append(_anomaly("read-from-the-future", text, op, cluster.writer))
         elif cluster.writer is not op:
-            cluster.observers.append(op)
             cluster.add(op)
     if found:
         return found, True

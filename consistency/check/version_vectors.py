@@ -15,7 +15,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Literal
 
-from quorate.consistency.check.history import Key, MalformedHistory, Operation
+from quorate.consistency.check.history import Key, Operation
+from quorate.consistency.check.validation import malformed
 from quorate.consistency.check.values import Actor, Versions, freeze, join_into
 
 READS = frozenset({"read", "get", "final"})
@@ -32,9 +33,10 @@ def is_read(op: Operation) -> bool:
 def is_write(op: Operation) -> bool:
     """Return whether `op` updates one key. Raises `MalformedHistory` for a transaction."""
     if op.f == "txn":
-        raise MalformedHistory(
-            f"{op.where}: a transaction has no single key: record its reads and writes one by one, "
-            f"or use --model kv"
+        raise malformed(
+            op,
+            "a transaction has no single key: record its reads and writes one by one, "
+            "or use --model kv",
         )
     return op.f not in READS and op.f not in NEITHER
 

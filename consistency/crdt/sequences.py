@@ -21,13 +21,11 @@ from quorate.consistency.crdt.limits import (
 )
 from quorate.consistency.crdt.overlay import Overlay
 from quorate.consistency.crdt.positions import LEVEL, Place, between
-from quorate.consistency.crdt.sequence_encoding import read_items, rename_actors, write_items
+from quorate.consistency.crdt.sequence_encoding import Item, read_items, rename_actors, write_items
 from quorate.consistency.crdt.values import element_bytes, shown
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import LimitExceeded, UsageError
 
-Item = tuple[Place, int, bytes]
-"""(place, stamp of the `set` or 0, value)"""
 _FEW = 64
 
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, Generic, NamedTuple, cast
 
+from quorate.consistency.replica.states import flat
 from quorate.core.errors import CompareFailed, LimitExceeded, UsageError
 from quorate.core.values import value_checks
 from quorate.core.values.codec import show_parts
@@ -126,7 +127,7 @@ def in_trace(event: Event, traceparent: object) -> Event:
 
 def to_row(event: Event) -> list[Any]:
     """Return the row that is stored under the event's key."""
-    seen = [part for pair in sorted(event.seen.items()) for part in pair]
+    seen = flat(event.seen)
     if type(event) is _Traced:  # after the last pair
         seen.append(event.traceparent)
     return [
@@ -160,11 +161,6 @@ def from_row(log: str, strand: str, number: int, row: Any) -> Event | None:
 
 
 # --- versions -------------------------------------------------------------------------------------
-
-
-def covers(version: Mapping[str, int], other: Mapping[str, int]) -> bool:
-    """Whether everything in `other` is in `version`."""
-    return all(version.get(strand, 0) >= number for strand, number in other.items())
 
 
 def counted(version: Mapping[str, int]) -> int:

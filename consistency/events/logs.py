@@ -12,6 +12,7 @@ from weakref import WeakValueDictionary
 from quorate.consistency.events.event import check_log_name
 from quorate.consistency.events.log import SNAPSHOT_EVERY_EVENTS, EventLog, LogParts
 from quorate.consistency.events.log_storage import LogStorage
+from quorate.core.structures.dicts import drop_oldest
 
 LOGS_KEPT = 10_000
 
@@ -37,8 +38,7 @@ class Logs:
             parts = self._used[name] = LogParts(storage, name)
         self._kept[name] = parts
         self._kept.move_to_end(name)
-        if len(self._kept) > LOGS_KEPT:
-            self._kept.popitem(last=False)
+        drop_oldest(self._kept, LOGS_KEPT)
         return EventLog(
             storage, name, parts=parts, consistency=consistency, snapshot_every=snapshot_every
         )

@@ -25,15 +25,13 @@ class Notifier:
         self._storage = storage
         self._prefix = prefix
         self._event = asyncio.Event()
-        self._cancel: Callable[[], None] | None = None
 
     def __enter__(self) -> Notifier:
         self._cancel = self._storage.on_change(self._prefix, self._on_change)
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._cancel is not None:
-            self._cancel()
+        self._cancel()
 
     def _on_change(self, store: str, key: str) -> None:
         self._event.set()

@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from quorate.consistency.events.event import Event, Version, counted, covers
+from quorate.consistency.events.event import Event, Version, counted
+from quorate.consistency.replica.states import covers, flat, from_flat
 from quorate.core.errors import UsageError
 from quorate.core.values import codec
 
@@ -45,15 +46,14 @@ def fold_id(name: str, version: int, view: str, initial: bytes) -> str:
 
 
 def to_row(snapshot: Snapshot) -> list[Any]:
-    flat = [part for pair in sorted(snapshot.version.items()) for part in pair]
-    return [FORMAT, flat, list(snapshot.last), snapshot.state]
+    return [FORMAT, flat(snapshot.version), list(snapshot.last), snapshot.state]
 
 
 def from_row(row: Any) -> Snapshot | None:
     """Parse a snapshot from a stored row, or return None."""
     try:
         form, flat, (stamp, strand, number), state = row
-        version = dict(zip(flat[::2], flat[1::2], strict=True))
+        version = from_flat(flat)
         good = form == FORMAT and isinstance(state, bytes) and isinstance(stamp, int)
         if not good or version.get(strand) != number:
             return None

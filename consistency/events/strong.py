@@ -24,10 +24,8 @@ from quorate.consistency.events.event import (
 from quorate.consistency.events.log_storage import LogStorage
 from quorate.consistency.store.levels import add_advice
 from quorate.core.errors import LimitExceeded, QuorateError, Stopped, Timeout
-from quorate.core.group.group import Group
 from quorate.core.group.subscriptions import Subscription
 from quorate.core.machine import commands, limits, results
-from quorate.core.machine.machine import Machine
 from quorate.core.system.fence import Fence, batch_key, current_fence, fenced_by
 from quorate.core.system.tasks import cancel_and_wait, resolve
 from quorate.core.values import codec
@@ -75,21 +73,18 @@ class StrongStrand:
 
     def __init__(self, storage: LogStorage, keys: Keys) -> None:
         self._storage = storage
+        self._group = storage.group
         self._keys = keys
         self._ns = f"e:{storage.store}"
         self._queue: deque[_PendingAppend] = deque()
         self._runner: asyncio.Task[None] | None = None
         self.batches = 0
 
-    @property
-    def _group(self) -> Group:
-        return self._storage.group
-
     # --- reading ---------------------------------------------------------------------------------
 
     def length(self) -> int:
         """The last version, as this host has it."""
-        return self._head(self._group.machine).number
+        return self._head().number
 
     def changes(self) -> Subscription:
         """Subscribe to the next append that this host applies."""
@@ -107,8 +102,8 @@ class StrongStrand:
         row = self._group.machine.kv_get(self._keys.event_id(event_id), self._ns)
         return None if row is None else self.get(cast(int, codec.decode_value(row.value)))
 
-    def _head(self, machine: Machine) -> _Head:
-        row = machine.kv_get(self._keys.head, self._ns)
+    def _head(self) -> _Head:
+        row = self._group.machine.kv_get(self._keys.head, self._ns)
         if row is None:
             return _Head(0, 0, 0)
         number, stamp = codec.decode_value(row.value)
@@ -163,9 +158,12 @@ class StrongStrand:
             is_copy = one.event.event_id is not None and any(
                 other.event.event_id == one.event.event_id for other in batch
             )
-            if batch and (one.alone or is_copy or size_bytes + one.size_bytes > BATCH_BYTES_MAX):
-                break
-            if batch and batch_key(one.fence) != batch_key(batch[0].fence):
+            if batch and (
+                one.alone
+                or is_copy
+                or size_bytes + one.size_bytes > BATCH_BYTES_MAX
+                or batch_key(one.fence) != batch_key(batch[0].fence)
+            ):
                 break
             batch.append(self._queue.popleft())
             size_bytes += one.size_bytes
@@ -185,7 +183,7 @@ class StrongStrand:
                 raise Timeout(
                     "other writers won every attempt before the deadline; nothing was appended"
                 )
-            head = self._head(group.machine)
+            head = self._head()
             # checked first, since the original append changed the version
             if not (batch := [one for one in batch if not self._is_repeated(one)]):
                 return
@@ -204,8 +202,8 @@ class StrongStrand:
     def _is_repeated(self, one: _PendingAppend) -> bool:
         event_id = one.event.event_id
         found = None if event_id is None else self.find(event_id)
-        if found is not None and not one.done.done():
-            one.done.set_result(NewEvent(found, 0, 0, True))
+        if found is not None:
+            resolve(one.done, NewEvent(found, 0, 0, True))
         return found is not None
 
     async def _try(self, batch: list[_PendingAppend], head: _Head, left: float) -> bool:

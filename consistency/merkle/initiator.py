@@ -17,7 +17,7 @@ from quorate.consistency.merkle.ports import Message, Send
 from quorate.consistency.merkle.steps import Round, Step
 from quorate.consistency.merkle.transfer import SyncStep
 from quorate.core.errors import UsageError
-from quorate.core.system.clock import NO_TIMER, Clock, Scheduler
+from quorate.core.system.clock import NO_TIMER, Clock, Scheduler, Timer
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,15 +83,14 @@ class Pacer:
         return max(0.0, self._paid_until - self._clock.monotonic())
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _Flight:
     """A request in flight."""
 
-    __slots__ = ("message", "step", "timer", "tries")
-
-    def __init__(self, step: Step, message: Message) -> None:
-        self.step, self.message = step, message
-        self.tries = 0
-        self.timer = NO_TIMER
+    step: Step
+    message: Message
+    tries: int = 0
+    timer: Timer = NO_TIMER
 
 
 @dataclass(eq=False, repr=False)

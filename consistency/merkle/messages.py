@@ -236,10 +236,9 @@ def entries_of(source: Message, store: str) -> list[list[Any]]:
         raise Malformed("an exchange message's states are not a list")
     entries: list[list[Any]] = []
     for row in cast("list[Any]", value):
-        if not isinstance(row, list) or len(cast("list[Any]", row)) != 2:
-            raise Malformed("a state in an exchange message is not a key and bytes")
-        key, data = cast("list[Any]", row)
-        if not isinstance(key, str) or not isinstance(data, bytes):
-            raise Malformed("a state in an exchange message is not a key and bytes")
-        entries.append([store, key, codec.loads(data, depth_max=STATE_DEPTH)])
+        match row:
+            case [str(key), bytes(data)]:
+                entries.append([store, key, codec.loads(data, depth_max=STATE_DEPTH)])
+            case _:
+                raise Malformed("a state in an exchange message is not a key and bytes")
     return entries

@@ -13,11 +13,11 @@ trees (DeCandia et al., 2007), with a fixed shape.
 
 from __future__ import annotations
 
+import itertools
 import sys
 from array import array
 from collections.abc import Iterable
 from hashlib import blake2b
-from itertools import compress
 from typing import Final
 
 from quorate.core.errors import UsageError
@@ -54,8 +54,7 @@ def unpack(data: bytes) -> array[int]:
     """Invert `pack`. Raises `UsageError` if the length is not a multiple of 8."""
     if len(data) % 8:
         raise UsageError(f"{len(data)} bytes are not a row of 64-bit digests")
-    digests = array("Q")
-    digests.frombytes(data)
+    digests = array("Q", data)
     if _SWAP:
         digests.byteswap()
     return digests
@@ -121,9 +120,9 @@ class BucketTree:
 
     def used_buckets(self, partition: int) -> list[int]:
         """Return the buckets of a partition that hold a key, in order."""
-        first = partition * PAGE_BUCKETS
-        digests = self._levels[BUCKET_LEVEL][first : first + PAGE_BUCKETS]
-        return list(compress(range(first, first + PAGE_BUCKETS), digests))
+        return list(
+            itertools.compress(itertools.count(partition * PAGE_BUCKETS), self._digests(partition))
+        )
 
     def rehash(self) -> int:
         """Bring the nodes up to date now, and return how many pages were hashed for that."""
@@ -135,8 +134,7 @@ class BucketTree:
 
     def page(self, page: int) -> bytes:
         """Return the 256 bucket digests of a partition as 2,048 bytes."""
-        first = page * PAGE_BUCKETS
-        return _bytes_of(self._levels[BUCKET_LEVEL][first : first + PAGE_BUCKETS])
+        return _bytes_of(self._digests(page))
 
     def load_page(self, page: int, data: bytes) -> None:
         """Load a saved result of `page`. Raises `UsageError` if it is invalid."""
@@ -155,13 +153,17 @@ class BucketTree:
 
     # --- internals --------------------------------------------------------------------------------
 
+    def _digests(self, page: int) -> array[int]:
+        first = page * PAGE_BUCKETS
+        return self._levels[BUCKET_LEVEL][first : first + PAGE_BUCKETS]
+
     def _freshen(self) -> None:
         """Recompute the nodes above changed pages: at most 4,369 hashes, or about 5 ms."""
-        if self._stale.find(1) < 0:
+        at = self._stale.find(1)
+        if at < 0:
             return
         _, upper, partitions, lower, buckets = self._levels
         touched: set[int] = set()
-        at = self._stale.find(1)
         while at >= 0:
             for node in range(at * FAN_OUT, (at + 1) * FAN_OUT):
                 lower[node] = _node(buckets[node * FAN_OUT : (node + 1) * FAN_OUT])

@@ -10,6 +10,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from quorate.consistency.merkle.ports import Send
 from quorate.consistency.replica.announcements import Announcements
 from quorate.consistency.replica.clock_agreement import ClockAgreement
 from quorate.consistency.replica.conflict_feed import ConflictFeed
@@ -27,7 +28,7 @@ from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.log_resend import Rescans
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, Send, UpdateSender, message
+from quorate.consistency.replica.outgoing import NOTICE_WAIT_S, UpdateSender, message
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.recovery import Recovery

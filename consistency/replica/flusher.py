@@ -51,7 +51,9 @@ class FlushCheckpoint:
         )
 
     @classmethod
-    def decode(cls, body: bytes) -> FlushCheckpoint:
+    def decode(cls, body: bytes | None) -> FlushCheckpoint:
+        if body is None:  # nothing was flushed yet
+            return cls(0, 0, {}, {}, {})
         group, head, applied, collected, actors, ring = codec.loads(body)
         known = Ring.from_plain(ring) if ring else None
         return cls(group, head, applied, collected, actors, known)

@@ -11,8 +11,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from itertools import count
 
-from quorate.consistency.replica.states import Vector
+from quorate.consistency.replica.states import Vector, covers
 from quorate.core.structures.dicts import drop_oldest
 
 PROBES_WAITING_MAX = 64
@@ -37,12 +38,12 @@ class Freshness:
         self._now = now
         self._members: dict[str, Member] = {}
         self._asked: dict[int, float] = {}
-        self._next_id = 1
+        self._numbers = count(1)
         self.last_probe_at = float("-inf")
 
     def ask(self) -> int:
         """Start a probe of all members, and return its number."""
-        number, self._next_id = self._next_id, self._next_id + 1
+        number = next(self._numbers)
         self._asked[number] = self.last_probe_at = self._now()
         drop_oldest(self._asked, PROBES_WAITING_MAX)
         return number
@@ -66,12 +67,7 @@ class Freshness:
                 self._refresh(member)
 
     def _refresh(self, member: Member) -> None:
-        seen = self._seen
-        done = [
-            (at, heads)
-            for at, heads in member.waiting
-            if all(seen.get(actor, 0) >= seq for actor, seq in heads.items())
-        ]
+        done = [(at, heads) for at, heads in member.waiting if covers(self._seen, heads)]
         for row in done:
             member.waiting.remove(row)
             member.fresh_at = max(member.fresh_at, row[0])

@@ -19,6 +19,7 @@ from quorate.consistency.replica.key_states import (
     KeyStates,
     StateCache,
     StoreStates,
+    prefix_end,
 )
 from quorate.consistency.replica.states import (
     BESIDE_LOGS,
@@ -52,8 +53,7 @@ class CopiedStates:
             for key, value in engine.scan(META, b"store/", b"store0")
         }
         """Store numbers by name."""
-        mark = engine.get(META, MARK)
-        known = FlushCheckpoint(0, 0, {}, {}, {}) if mark is None else FlushCheckpoint.decode(mark)
+        known = FlushCheckpoint.decode(engine.get(META, MARK))
         self.applied, self.actors = known.applied, known.actors
 
     def states(self, store: str, partition: int, start: bytes = b"") -> Piece:
@@ -62,8 +62,7 @@ class CopiedStates:
         if number is None:
             return [], None
         first = number.to_bytes(2, "big") + bytes((partition,))
-        stop = (int.from_bytes(first, "big") + 1).to_bytes(3, "big")
-        rows, after = piece(self._engine, KEYS, start or first, stop)
+        rows, after = piece(self._engine, KEYS, start or first, prefix_end(first))
         return [[key[4:].decode(), value[_DIGEST_BYTES:]] for key, value in rows], after
 
     def partitions(self, store: str) -> bytes:
@@ -72,7 +71,7 @@ class CopiedStates:
         found, start = bytearray(), prefix
         while (rows := self._engine.scan(KEYS, start, limit=1)) and rows[0][0][:2] == prefix:
             found.append(rows[0][0][2])
-            start = (int.from_bytes(rows[0][0][:3], "big") + 1).to_bytes(3, "big")
+            start = prefix_end(rows[0][0][:3])
         return bytes(found)
 
     def conflicts(self, store: str, start: bytes = b"") -> Piece:
@@ -103,7 +102,6 @@ def carried_conflict(store: str, body: bytes) -> Conflict:
 def seen_by(state: KeyState) -> Vector:
     """Return the highest sequence number of each actor in a state's context and dependencies."""
     seen: Vector = {}
-    found: list[Vector] = []
     if isinstance(state, RegisterState):
         found = [state.context, *(entry.deps for entry in state.entries if entry.deps)]
     else:

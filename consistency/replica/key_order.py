@@ -65,24 +65,21 @@ class KeyOrder:
 
     def on_settled(self, key: str) -> None:
         """Note that the key is now on disk or in the disk's write overlay."""
-        if self._together:
-            self._no_longer_fresh(key)
-
-    def on_removed(self, key: str) -> None:
-        """Remove a key that was collected or moved away."""
-        self.dead.discard(key)
-        if self._together:
-            self._no_longer_fresh(key)
-        if self._names is not None:
-            self._names.discard(key)
-
-    def _no_longer_fresh(self, key: str) -> None:
+        if not self._together:
+            return
         scope = key.partition("/")[0]
         fresh = self._fresh.get(scope)
         if fresh is not None:
             fresh.pop(key, None)
             if not fresh:
                 del self._fresh[scope]
+
+    def on_removed(self, key: str) -> None:
+        """Remove a key that was collected or moved away."""
+        self.dead.discard(key)
+        self.on_settled(key)
+        if self._names is not None:
+            self._names.discard(key)
 
     def on_dead(self, key: str) -> None:
         """Omit a deleted key until it changes again."""

@@ -145,7 +145,7 @@ class StoreStates:
         return bool(self._pinned.get(partition)) or now < self.retained.get(partition, 0.0)
 
     def end(self) -> bytes:
-        return (self.number + 1).to_bytes(2, "big")
+        return prefix_end(self.prefix)
 
     def point(self, key: str) -> int:
         """Return the key's 32-bit hash point, from a cache if possible."""
@@ -294,9 +294,8 @@ class StoreStates:
     def bucket(self, bucket: int) -> BucketRows:
         """Return the settled keys of a bucket with their digests, sorted by key."""
         start = self.prefix + bucket.to_bytes(2, "big")
-        end = (int.from_bytes(start, "big") + 1).to_bytes(4, "big")
         rows = BucketRows()
-        for row_key, value in self.disk.scan(KEYS, start, end):
+        for row_key, value in self.disk.scan(KEYS, start, prefix_end(start)):
             rows.append((row_key[4:].decode(), int.from_bytes(value[:8], "big")))
             rows.size_bytes += len(value)
         return rows
@@ -309,7 +308,7 @@ class StoreStates:
         else:
             self.settle_partitions((partition,))
             start = self.prefix + bytes((partition,))
-            stop = (int.from_bytes(start, "big") + 1).to_bytes(3, "big")
+            stop = prefix_end(start)
         while rows := self.disk.scan(KEYS, start, stop, limit=512):
             for row_key, _ in rows:
                 yield row_key[4:].decode()
@@ -321,6 +320,11 @@ def is_collectable(state: KeyState) -> bool:
     if isinstance(state, RegisterState):
         return any(entry.value is None for entry in state.entries) or not state.entries
     return state.is_dead
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """Return the bound above all row keys that start with `prefix`."""
+    return (int.from_bytes(prefix, "big") + 1).to_bytes(len(prefix), "big")
 
 
 class KeyStates:

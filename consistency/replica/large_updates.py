@@ -9,7 +9,7 @@ from typing import Any, cast
 from quorate.consistency.crdt.delta_chunks import START, Place, alive_bytes, portion
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.states import CrdtState, KeyState, RegisterState, Vector
-from quorate.consistency.versions.context import CausalContext
+from quorate.consistency.versions.context import CausalContext, Spans
 from quorate.core.values.codec import Malformed
 
 # --------------------------------------------------------------------------------------------------
@@ -149,10 +149,10 @@ def is_long(state: KeyState, bytes_max: int) -> bool:
 
 def seen_of(state: KeyState) -> list[Any]:
     """Return `[kind, context]`, from which a sender can tell what this state already has."""
-    context = state.context if isinstance(state, RegisterState) else None
-    if context is None:
-        return [state.kind, cast(CrdtState, state).crdt.context.wire()]
-    return [state.kind, CausalContext({a: (0, seq) for a, seq in context.items() if seq}).wire()]
+    if isinstance(state, CrdtState):
+        return [state.kind, state.crdt.context.wire()]
+    spans: dict[int, Spans] = {actor: (0, seq) for actor, seq in state.context.items() if seq}
+    return [state.kind, CausalContext(spans).wire()]
 
 
 def part_of(state: KeyState, bytes_max: int, after: Place, seen: Any) -> tuple[Any, Place | None]:

@@ -31,8 +31,7 @@ class Rescans:
 
     def start_ready(self) -> None:
         """Start the requested rescans whose ring this host now knows."""
-        ring = self.replica.key_owners.ring
-        epoch = 0 if ring is None else ring.epoch
+        epoch = self.replica.key_owners.epoch
         for peer, asked in list(self._asked.items()):
             if epoch >= asked:
                 del self._asked[peer]

@@ -30,7 +30,6 @@ from quorate.consistency.replica.states import (
     has_dot,
     joined,
     new_entry,
-    stronger_kind,
 )
 from quorate.consistency.ring.placement import REPLICAS_UNKNOWN
 from quorate.core.errors import UsageError
@@ -340,7 +339,7 @@ class StateMerger:
         if has_collected(mine, theirs):
             return False
         over = has_collected(theirs, mine)
-        keep_mine = not over and stronger_kind(mine.kind, theirs.kind) == "mine"
+        keep_mine = not over and mine.kind < theirs.kind  # the first name wins on every host
         if not over:
             loser = theirs if keep_mine else mine
             self._tell(held, conflict_of(held, key, None, lost_entries(loser), "type"))

@@ -20,6 +20,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import Any
 
+from quorate.consistency.merkle.ports import Send
 from quorate.consistency.replica import batches
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.recipients import Routes
@@ -27,8 +28,6 @@ from quorate.consistency.replica.redo_log import OwnRecord, RedoLog
 from quorate.consistency.replica.states import Vector
 from quorate.core.errors import CorruptStorage
 
-Send = Callable[[str, dict[str, Any], bool], bool]
-"""Called with (peer, message, bulk). Returns False if the message was certainly not sent."""
 HURRY_S = 1.0
 """How long a peer gets every notice at once after its probe."""
 NOTICE_WAIT_S = 0.01
@@ -457,9 +456,7 @@ class UpdateSender:
 
     def lacking(self, host: str) -> int:
         """Return the size in bytes of the local records that the peer has not acknowledged."""
-        peer = self.peers.get(host)
-        acked = {} if peer is None else peer.acked
-        return sum(r.size_bytes for r in self.log.own if r.upto > acked.get(r.actor, 0))
+        return sum(record.size_bytes for record in self._unacked_records(host))
 
     def first_lacking(self, host: str) -> tuple[str, str] | None:
         """Return (store, key) of the first local update that the peer needs and lacks."""
@@ -475,15 +472,13 @@ class UpdateSender:
 
     def acked_position(self, hosts: list[str]) -> int:
         """Return the log position up to which all `hosts` have acknowledged the local records."""
-        position = 1 << 62
-        for host in hosts:
-            peer = self.peers.get(host)
-            acked = {} if peer is None else peer.acked
-            for record in self.log.own:
-                if record.upto > acked.get(record.actor, 0):
-                    position = min(position, record.position - 1)
-                    break
-        return position
+        firsts = (next(self._unacked_records(host), None) for host in hosts)
+        return min((first.position - 1 for first in firsts if first), default=1 << 62)
+
+    def _unacked_records(self, host: str) -> Iterator[OwnRecord]:
+        peer = self.peers.get(host)
+        acked = {} if peer is None else peer.acked
+        return (record for record in self.log.own if record.upto > acked.get(record.actor, 0))
 
     def holding(self, actor: int, seq: int) -> list[str]:
         """List the peers that have acknowledged a local update."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
+from quorate.consistency.merkle.ports import Send
 from quorate.consistency.replica.definitions import ReplicaConfig
 from quorate.consistency.replica.flusher import Flusher
 from quorate.consistency.replica.freshness import Freshness
@@ -15,7 +16,7 @@ from quorate.consistency.replica.key_states import KeyStates
 from quorate.consistency.replica.large_updates import UpdateAssembler
 from quorate.consistency.replica.local_writes import Writer
 from quorate.consistency.replica.merge import StateMerger
-from quorate.consistency.replica.outgoing import Send, UpdateSender
+from quorate.consistency.replica.outgoing import UpdateSender
 from quorate.consistency.replica.progress import ReplicationProgress
 from quorate.consistency.replica.quarantine import Quarantine
 from quorate.consistency.replica.redo_log import RedoLog

@@ -39,8 +39,7 @@ class Recovery:
     def run(self, host_id: str) -> RecoveredState:
         """Load the mark and replay the log. Raises `CorruptStorage`."""
         progress, merger, log = self.replica.progress, self.replica.merger, self.replica.log
-        body = self.replica.key_states.disk.get(META, MARK)
-        mark = FlushCheckpoint(0, 0, {}, {}, {}) if body is None else FlushCheckpoint.decode(body)
+        mark = FlushCheckpoint.decode(self.replica.key_states.disk.get(META, MARK))
         progress.seen.update(mark.applied)
         progress.actors.update(mark.actors)
         merger.collected = mark.collected

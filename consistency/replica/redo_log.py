@@ -192,12 +192,15 @@ class RedoLog:
             return
         self._busy = True
         self._began_at = self.now()
-        self._committing, self._forming = self._forming, []
-        self._committing_meta, self._meta = self._meta, {}
+        self._close_group()
         self._dropping, self._dropped = self._dropped, []
         self._last_bytes = sum(len(body) for _, body in self._committing)
-        self.group += 1
         self._put()
+
+    def _close_group(self) -> None:
+        self._committing, self._forming = self._forming, []
+        self._committing_meta, self._meta = self._meta, {}
+        self.group += 1
 
     def _put(self) -> None:
         """Write and commit the group. This is retried if the disk is full."""
@@ -252,9 +255,7 @@ class RedoLog:
         self.engine.commit_blocking()
         while self._forming or self._meta or self._committing:
             if not self._committing:
-                self._committing, self._forming = self._forming, []
-                self._committing_meta, self._meta = self._meta, {}
-                self.group += 1
+                self._close_group()
             writer = self.engine.writer()
             if writer is None:
                 raise StorageFailed("the replica's log cannot be written any more")

@@ -178,10 +178,6 @@ class StoreReplica(ReplicaComponents):
             return None
         return held.states.get(key) or held.load(key)
 
-    def collected_cut(self, store: str, key: str) -> Vector:
-        """Return the vector below which absent updates of the key are known to be deleted."""
-        return self.merger.cut_of(store, key)
-
     def keys(self, store: str, partition: int | None = None) -> Iterator[str]:
         """Every key here, tombstones included."""
         return self.key_states.store(store).keys(partition)
@@ -368,7 +364,7 @@ class StoreReplica(ReplicaComponents):
     def export_or_cut(self, store: str, key: str) -> Any | None:
         """Return a key's state or, if the key was deleted, the cut that removes stale copies."""
         wire = self.export(store, key)
-        if wire is None and (cut := self.collected_cut(store, key)):
+        if wire is None and (cut := self.merger.cut_of(store, key)):
             return [GONE, dict(cut)]
         return wire
 

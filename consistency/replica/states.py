@@ -9,8 +9,8 @@ A register's context dicts are shared and must not be modified in place.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any, Final, Literal, NamedTuple, cast
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from quorate.consistency.crdt import Crdt, decode
 from quorate.core.structures.tuples import maker
@@ -28,6 +28,8 @@ GROUP = 0
 _HEAD = b"\x83" + codec.dumps(REGISTER)
 """The CBOR header of a three-item array, and its first item, the kind."""
 Vector = dict[int, int]
+
+K = TypeVar("K", int, str)
 
 
 class RegisterEntry(NamedTuple):
@@ -78,7 +80,7 @@ class RegisterState:
 
     def covered_by(self, cut: Mapping[int, int]) -> bool:
         """Whether every dot that was ever seen here is within `cut`."""
-        return all(seq <= cut.get(actor, 0) for actor, seq in self.context.items())
+        return covers(cut, self.context)
 
     def merge(self, entries: list[RegisterEntry], context: Vector) -> bool:
         """Join with another state; True if anything changed."""
@@ -208,8 +210,7 @@ class CrdtState:
 
         The digest covers the live data and each actor's highest sequence number.
         """
-        context = self.crdt.context
-        highs = flat({actor: context.high(actor) for actor in context.spans})
+        highs = flat(self.crdt.context.highs())
         wire = self.wire()
         body = codec.dumps(wire)
         return codec.dumps([self.crdt.essence_from(wire[2]), highs]), body
@@ -250,12 +251,22 @@ def meet(vectors: Iterable[Vector]) -> Vector:
     return found
 
 
-def flat(vector: Mapping[int, int]) -> list[int]:
-    """A vector as [actor, seq, actor, seq, ...] in order of the actors."""
-    result: list[int] = []
+def covers(vector: Mapping[K, int], other: Mapping[K, int]) -> bool:
+    """Return whether `vector` includes every update of `other`."""
+    return all(vector.get(actor, 0) >= seq for actor, seq in other.items())
+
+
+def flat(vector: Mapping[K, int]) -> list[K | int]:
+    """Return `[actor, seq, actor, seq, ...]`, sorted by actor."""
+    result: list[K | int] = []
     for actor in sorted(vector):
         result += (actor, vector[actor])
     return result
+
+
+def from_flat(parts: Sequence[Any]) -> dict[Any, int]:
+    """Reverse `flat`. An odd length raises `ValueError`."""
+    return dict(zip(parts[::2], parts[1::2], strict=True))
 
 
 def vector_of(value: Any) -> Vector:
@@ -266,7 +277,7 @@ def vector_of(value: Any) -> Vector:
     for number in numbers:
         if type(number) is not int or not 0 < number < 1 << 63:
             raise Malformed(f"a vector holds {number!r} where an actor or a sequence must be")
-    return dict(zip(numbers[::2], numbers[1::2], strict=True))
+    return from_flat(numbers)
 
 
 def deps_of(value: Any) -> Vector:
@@ -346,11 +357,3 @@ def _pairs(flat: list[int]) -> Vector:
     if len(flat) == 2:
         return {flat[0]: flat[1]}
     return dict(zip(flat[::2], flat[1::2], strict=True))
-
-
-Side = Literal["mine", "theirs"]
-
-
-def stronger_kind(mine: str, theirs: str) -> Side:
-    """Choose between two concurrently created types of a key. The first by name wins."""
-    return "mine" if mine < theirs else "theirs"

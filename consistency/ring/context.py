@@ -31,9 +31,6 @@ class RebalancerHooks:
     def on_ready(self, epoch: int) -> None:
         """This host has all shards gained under this ring, and should tell the coordinator."""
 
-    def on_report(self, report: Report) -> None:
-        """An exchange with a peer ended."""
-
     def on_problem(self, text: str) -> None: ...
 
     def has_kept_data(self, host: str) -> bool:
@@ -93,9 +90,8 @@ class RingContext:
         self.reports = deque(maxlen=self.config.reports_kept_max)
 
     def on_report(self, report: Report) -> None:
-        """Record an exchange that has ended, and notify the host."""
+        """Record an exchange that has ended."""
         self.reports.append(report)
-        self.hooks.on_report(report)
 
     def numbers_of_replicas(self) -> frozenset[int]:
         """Return the replica counts of all local stores, and the default count."""

@@ -13,7 +13,7 @@ The records are on disk before the host reports that it is ready.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, cast
 
 from quorate.consistency.merkle.initiator import Report
@@ -218,10 +218,11 @@ class AbsentMembers:
         return NO_SHARDS.union(*(self._shards[member] for member in self._spoke))
 
     def _sources(self, placement: Placement) -> set[str]:
-        holders: Iterable[tuple[str, ...]] = (
-            placement.destinations(partition, replicas) for replicas, partition in self._missing()
-        )
-        found = {host for hosts in holders for host in hosts}
+        found = {
+            host
+            for replicas, partition in self._missing()
+            for host in placement.destinations(partition, replicas)
+        }
         return (found | self._spoke & self._context.members) - {self._context.host_id}
 
     def _sync_with(self, peer: str, placement: Placement) -> None:
@@ -234,12 +235,13 @@ class AbsentMembers:
 
         def done(complete: bool, reports: list[Report]) -> None:
             self._running.discard(peer)
-            if turn == self._turn and complete:
+            if turn != self._turn:
+                return
+            if complete:
                 self._compared.add(peer)
-            elif turn == self._turn:
+            else:
                 self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
-            if turn == self._turn:
-                self.work(placement)
+            self.work(placement)
 
         self._running.add(peer)
         context.sync(peer, parts, done)

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from quorate.consistency.merkle.tree import BUCKET_LEVEL, PAGE_BUCKETS
 from quorate.consistency.ring import missing_shards
 from quorate.consistency.ring.context import RebalancerConfig, RebalancerHooks, RingContext
 from quorate.consistency.ring.placement import EPOCH_MAX_RINGS, Placement, Ring
@@ -29,9 +28,9 @@ class Rebalancer:
 
     def __init__(self, context: RingContext) -> None:
         self._context = context
-        self.acquisition = ShardAcquisition(self._context)
-        self.release = ShardRelease(self._context)
-        self.maintenance = RepairSchedule(self._context, self.acquisition)
+        self.acquisition = ShardAcquisition(context)
+        self.release = ShardRelease(context)
+        self.maintenance = RepairSchedule(context, self.acquisition)
         self._timer = NO_TIMER
         self._drained: list[Callable[[], None]] = []
         self.leaving = False
@@ -71,7 +70,7 @@ class Rebalancer:
             return
         context.placement = placement = Placement(ring)
         self.release.on_ring(placement)
-        self.maintenance.on_ring(placement)
+        self.maintenance.on_ring()
         self.acquisition.on_ring(placement)
 
     def on_members(self, members: Iterable[str]) -> None:
@@ -263,9 +262,6 @@ def _stray(
             continue
         tree = context.data.tree(store)
         for partition in sorted(lacking):
-            first = partition * PAGE_BUCKETS
-            digests = tree.level(BUCKET_LEVEL, first, PAGE_BUCKETS)
-            for at, digest in enumerate(digests):
-                if digest:
-                    return store, min(key for key, _ in context.data.bucket(store, first + at))
+            if buckets := tree.used_buckets(partition):
+                return store, min(key for key, _ in context.data.bucket(store, buckets[0]))
     return None

@@ -49,8 +49,7 @@ class RepairSchedule:
 
     # --- events -----------------------------------------------------------------------------------
 
-    def on_ring(self, placement: Placement) -> None:
-        del placement
+    def on_ring(self) -> None:
         self._earned.clear()
         self._compared.clear()
         self._buried_at.clear()

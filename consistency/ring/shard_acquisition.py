@@ -265,9 +265,9 @@ class ShardAcquisition:
             if epoch == self._epoch and pending == self._pending:
                 if complete:
                     self._helped.add(peer)
-                if complete and counts:
-                    self._compared.add(peer)
-                if not complete:
+                    if counts:
+                        self._compared.add(peer)
+                else:
                     self._retry_at[peer] = context.clock.monotonic() + context.config.retry_s
             self.work()
 

@@ -81,12 +81,12 @@ class ShardRelease:
     def lacking(self, host: str, store: str) -> frozenset[int]:
         """Return the stray partitions of a store that their owner `host` has not confirmed."""
         placement = self._placement()
-        strays = [] if placement is None else self._strays(placement)
+        if placement is None:
+            return frozenset()
         return frozenset(
             stray[1]
-            for stray in strays
-            if placement is not None
-            and stray[0] == store
+            for stray in self._strays(placement)
+            if stray[0] == store
             and host in self._owners(placement, stray)
             and host not in self._has_it(stray)
         )

@@ -11,7 +11,7 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Protocol, cast
+from typing import Any, Protocol
 
 from quorate.consistency.replica.definitions import Conflict
 from quorate.consistency.replica.hooks import ReplicaHooks
@@ -43,7 +43,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.signals import MakeFuture, Signal
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.structures.prefix_index import PrefixIndex
-from quorate.core.system.tasks import cancel_and_wait
+from quorate.core.system.tasks import cancel_and_wait, resolve
 from quorate.core.system.timeouts import time_limit
 
 VOLATILE_TURN_UPDATES = 64
@@ -274,9 +274,7 @@ class StoreContext(ReplicaHooks):
         if ring.epoch > self.epoch or self.placement is None:
             self.placement, self.epoch = Placement(ring), ring.epoch
             self.replica.on_ring(ring)
-            for listener in self.on_placement:
-                listener()
-            self.notification.notify()
+            self.on_ready()
 
     def on_ready(self) -> None:
         """Notify listeners that this host has received more of the shards that it owns."""
@@ -472,7 +470,7 @@ class StoreContext(ReplicaHooks):
         """
         if self.volatile is None:
             done = self.volatile = self.group.own_loop.create_future()
-            self.replica.mark_volatile(lambda: None if done.done() else done.set_result(None))
+            self.replica.mark_volatile(partial(resolve, done))
         if self.volatile.done():
             return
         await asyncio.wait((self.volatile,), timeout=self.left(until))
@@ -491,7 +489,7 @@ class StoreContext(ReplicaHooks):
     def statistics(self) -> dict[str, Any]:
         return {
             "epoch": self.epoch,
-            "waiting_durable": cast(Any, self.durable.statistics()),
+            "waiting_durable": self.durable.statistics(),
             "waiting_held": self.held.statistics(),
             "waiting_news": self.notification.statistics(),
             "strong": self.strong.statistics(),

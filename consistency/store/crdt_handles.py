@@ -39,7 +39,7 @@ class Handle(PublicApi, Generic[V]):
     was never written.
     """
 
-    _quorate_hidden = "empty fresh"
+    _quorate_hidden = "empty"
 
     kind = ""
     empty: Any = None
@@ -64,11 +64,7 @@ class Handle(PublicApi, Generic[V]):
             StaleReplica: No reachable host could satisfy the read level before the deadline.
         """
         found = await self._read(None, options)
-        return type(self).fresh() if found is None else found
-
-    @classmethod
-    def fresh(cls) -> Any:
-        return copy(cls.empty)
+        return copy(self.empty) if found is None else found
 
     async def reset(self, **options: Unpack[UpdateOptions]) -> Receipt:
         """Undo all updates that this replica has seen. Concurrent updates survive.

@@ -22,6 +22,5 @@ def version_of(state: KeyState | None) -> KeyVersion:
         return KeyVersion({}, {})
     if isinstance(state, RegisterState):
         return KeyVersion({entry.actor: entry.seq for entry in state.entries}, dict(state.context))
-    context = state.crdt.context
-    seen = {actor: context.high(actor) for actor in context.actors()}
+    seen = state.crdt.context.highs()
     return KeyVersion(seen, seen)

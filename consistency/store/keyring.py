@@ -40,9 +40,7 @@ class Keyring:
 
     def is_ready(self) -> bool:
         if self._signer is None:
-            key = self.peek()
-            if isinstance(key, bytes) and len(key) == KEY_BYTES:
-                self._signer = TokenSigner(self.cluster, key)
+            self._use_key(self.peek())
         return self._signer is not None
 
     async def ready(self, timeout: float | None = None) -> None:
@@ -56,6 +54,9 @@ class Keyring:
         except Refused:
             left_s = None if timeout is None else max(0.001, timeout - (self.now() - began))
             key = await self.kv.get(KEY_NAME, timeout=left_s)
+        self._use_key(key)
+
+    def _use_key(self, key: object) -> None:
         if isinstance(key, bytes) and len(key) == KEY_BYTES:
             self._signer = TokenSigner(self.cluster, key)
 

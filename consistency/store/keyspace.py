@@ -313,7 +313,7 @@ class Keyspace:
         """Return the version vector of the key's updates that this host has seen."""
         replica = self.plane.replica
         context = version_of(replica.read(self.name, check_key(key))).context
-        return joined(replica.collected_cut(self.name, key), context)
+        return joined(replica.merger.cut_of(self.name, key), context)
 
     def statistics(self) -> Mapping[str, object]:
         return {} if self.merger is None else self.merger.statistics()

@@ -7,6 +7,7 @@ after the last chunk is fetched, or after `KEPT_S`.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from itertools import count
 from typing import Any, Final, cast
 
 from quorate.consistency.store.context import StoreContext
@@ -27,11 +28,11 @@ class LargeMessages:
     def __init__(self, plane: StoreContext, ask: Ask) -> None:
         self._plane, self._ask = plane, ask
         self._kept: dict[int, bytes] = {}
-        self._next_id = 1
+        self._numbers = count(1)
 
     def keep(self, value: Any) -> list[int]:
         """Keep a value for a peer to fetch, and return its reference, `[id, size]`."""
-        number, self._next_id = self._next_id, self._next_id + 1
+        number = next(self._numbers)
         self._kept[number] = data = codec.dumps(value)
         self._plane.spawn(self._forget(number), "expire large response")
         return [number, len(data)]

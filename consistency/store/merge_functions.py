@@ -9,6 +9,7 @@ searches for a counterexample when a store is opened, and `Merger` does so at ru
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import reduce
 from itertools import combinations
 from typing import Any, Final, cast
 
@@ -76,10 +77,7 @@ def semantic_merge(values: list[Any]) -> Any:
     Returns:
         The merged value.
     """
-    merged: Any = None
-    for at, value in enumerate(sorted(values, key=canonical)):
-        merged = value if at == 0 else _merged(merged, value)
-    return merged
+    return reduce(_merged, sorted(values, key=canonical)) if values else None
 
 
 def _merged(one: Any, other: Any) -> Any:

@@ -17,7 +17,7 @@ from quorate.consistency.store.keyspace import Keyspace
 from quorate.consistency.store.levels import STRONG_READ_LEVELS, Bounded, OnPartition, ReadLevel
 from quorate.consistency.store.options import ReadOptions
 from quorate.consistency.store.owner_choice import first_answer, wait_for_answer
-from quorate.consistency.store.rpc import StoreRpc
+from quorate.consistency.store.rpc import NO_PAST, StoreRpc
 from quorate.consistency.store.session import Session
 from quorate.consistency.store.session_repair import heads_of, probe, refuse_after_loss
 from quorate.consistency.store.strong_reads import StrongReads
@@ -31,7 +31,6 @@ MAX_WAIT_S = 0.03
 CHECK_AGAIN_S = 0.05
 """The pause before other owners are asked again. They do not report that they have caught up."""
 ATTEMPT_S = 2.0
-NO_PAST = Past({})
 SESSION_ONLY = {"level", "session"}
 
 

@@ -17,7 +17,7 @@ from typing import Any, cast
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX
 from quorate.consistency.crdt.values import exactly
 from quorate.consistency.merkle.ports import AbsorbResult
-from quorate.consistency.replica.states import vector_from
+from quorate.consistency.replica.states import from_flat, vector_from
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.forwarded_writes import ForwardedWrite
 from quorate.consistency.store.key_versions import KeyVersion, version_of
@@ -449,7 +449,7 @@ def past_of(flat: Any, strong: Any, stamp: Any) -> Past:
         type(n) is int and 0 <= n < 1 << 64 for n in (*numbers, strong, stamp)
     ):
         raise UsageError("a session's history must be a list of numbers")
-    return Past(dict(zip(numbers[::2], numbers[1::2], strict=True)), strong, stamp)
+    return Past(from_flat(numbers), strong, stamp)
 
 
 def wanted_of(options: Any, past: Past, until: float) -> UpdateRequest:

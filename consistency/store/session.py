@@ -116,18 +116,12 @@ class Session(PublicApi):
         """
         if not self._keys.is_ready():
             await self._keys.ready(timeout)
-        if self._unread is not None:
-            self._read()
+        self._read()
 
     def _read(self) -> None:
-        token, self._unread = self._unread, None
-        if token is not None:
-            try:
-                past = self._keys.read(token)
-            except BaseException:
-                self._unread = token
-                raise
-            self.saw(past.vector, past.strong, past.stamp)
+        if self._unread is not None:
+            self.saw(*self._keys.read(self._unread))
+            self._unread = None
 
     @property
     def is_read(self) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple, cast
 
+from quorate.consistency.replica.states import flat, from_flat
 from quorate.core.errors import ForgedToken, LimitExceeded
 from quorate.core.values import codec
 
@@ -65,10 +66,7 @@ class TokenSigner:
                 f"the session has seen updates of {len(vector)} actors, {ACTORS_MAX} at most: "
                 "start a new session"
             )
-        flat: list[int] = []
-        for actor in sorted(vector):
-            flat += (actor, vector[actor])
-        body = self._head + codec.dumps([past.strong, past.stamp, flat])
+        body = self._head + codec.dumps([past.strong, past.stamp, flat(vector)])
         return body + self._mac(body)
 
     def read(self, token: object) -> Past:
@@ -113,11 +111,13 @@ def _past(body: bytes) -> Past:
         raise ForgedToken("the session token has invalid contents")
     index, stamp, flat = cast("list[Any]", parts)
     numbers = cast("list[int]", flat) if type(flat) is list else [-1]
-    if len(numbers) % 2 or len(numbers) > 2 * ACTORS_MAX or not all(map(_fits, numbers)):
+    if (
+        len(numbers) % 2
+        or len(numbers) > 2 * ACTORS_MAX
+        or not all(map(_fits, (*numbers, index, stamp)))
+    ):
         raise ForgedToken("the session token has invalid contents")
-    if not (_fits(index) and _fits(stamp)):
-        raise ForgedToken("the session token has invalid contents")
-    return Past(dict(zip(numbers[::2], numbers[1::2], strict=True)), index, stamp)
+    return Past(from_flat(numbers), index, stamp)
 
 
 def _fits(number: Any) -> bool:

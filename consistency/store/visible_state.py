@@ -18,6 +18,9 @@ from quorate.consistency.replica.states import (
     KeyState,
     RegisterEntry,
     RegisterState,
+    Vector,
+    flat,
+    from_flat,
     rank,
 )
 from quorate.consistency.store.merge_functions import MergeFailed
@@ -28,7 +31,6 @@ from quorate.core.values import codec
 
 REGISTER = "register"
 Merge = Callable[[list[bytes]], bytes]
-Vector = dict[int, int]
 
 
 class View(NamedTuple):
@@ -50,7 +52,6 @@ class View(NamedTuple):
     """The highest stamp that the read observed."""
 
     def to_plain(self) -> list[Any]:
-        saw = [number for pair in sorted(self.saw.items()) for number in pair]
         version = None if self.version is None else list(self.version)
         return [
             self.type,
@@ -59,7 +60,7 @@ class View(NamedTuple):
             version,
             list(self.siblings),
             self.conflict,
-            saw,
+            flat(self.saw),
             self.stamp,
         ]
 
@@ -80,7 +81,7 @@ class View(NamedTuple):
             None if version is None else Version(*version),
             tuple(siblings),
             str(conflict),
-            dict(zip(saw[::2], saw[1::2], strict=True)),
+            from_flat(saw),
             stamp,
         )
 
@@ -133,7 +134,7 @@ def hides_crdt(record: StrongRecord, state: CrdtState) -> bool:
 
 def _crdt_view(state: CrdtState, among: Sequence[bytes] | None) -> View:
     crdt = state.crdt
-    saw = {actor: crdt.context.high(actor) for actor in crdt.context.actors()}
+    saw = crdt.context.highs()
     if among and among[0] == EXACT:
         value = codec.recode(crdt.value_for(among[1:]))
     elif among is not None and isinstance(crdt, Elements):

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.consistency.replica.local_writes import Update
-from quorate.consistency.replica.states import GROUP, CrdtState, joined
+from quorate.consistency.replica.states import GROUP, CrdtState, Vector, joined
 from quorate.consistency.store.adoption import may_be_weak_elsewhere
 from quorate.consistency.store.context import StoreContext
 from quorate.consistency.store.keyspace import Keyspace, UpdateRequest
@@ -185,7 +185,6 @@ class DirectWrites:
 # --------------------------------------------------------------------------------------------------
 # Performs updates at each consistency level and builds their receipts.
 
-Vector = dict[int, int]
 Make = Callable[[Vector | None, int], Update]
 """Called with (deps, floor) to apply the update to this host's replica."""
 Function = Callable[[Any], Any]
@@ -201,7 +200,7 @@ class Writes:
 
     def __init__(self, core: Keyspace, forward: StoreRpc, requests: RequestIds) -> None:
         self._core = core
-        self._requests, self._request = requests, requests.request
+        self._requests = requests
         self._forward = forward
         self._plane = core.plane
         self._group = StrongWrites(core, forward)
@@ -225,13 +224,12 @@ class Writes:
     async def put(self, key: str, value: bytes | None, wanted: UpdateRequest) -> Receipt:
         """Write an encoded value; None deletes."""
         if wanted.retry is not None:
-            return await self._request(wanted, lambda one: self.put(key, value, one))
+            return await self._requests.request(wanted, partial(self.put, key, value))
+        locally = partial(self.local, key, self._putting(key, value), ["put", value])
         if wanted.level == "strong":
-            return await self._strong(
-                key, wanted, partial(self._group.put, key, value), value, None
-            )
+            return await self._strong(key, wanted, partial(self._group.put, key, value), locally)
         self._refuse_strong_id(key, wanted)
-        return await self.local(key, self._putting(key, value), ["put", value], wanted)
+        return await locally(wanted)
 
     def _putting(self, key: str, value: bytes | None) -> Make:
         core = self._core
@@ -249,14 +247,15 @@ class Writes:
         """Read, apply `function` and write: atomically on this host, or cluster-wide if strong."""
         if wanted.retry is not None:
             return await self._requests.request(
-                wanted, lambda one: self.update(key, function, default, one)
+                wanted, partial(self.update, key, function, default)
             )
-        core = self._core
+        locally = partial(self._update_locally, key, function, default)
         if wanted.level == "strong":
-            change = partial(modified, function, default, None, core.what(key))
-            try_strong = partial(self._group.update, key, change)
-            return await self._strong(key, wanted, try_strong, None, (function, default))
-        return await self._update_locally(key, function, default, wanted)
+            change = partial(modified, function, default, None, self._core.what(key))
+            return await self._strong(
+                key, wanted, partial(self._group.update, key, change), locally
+            )
+        return await locally(wanted)
 
     async def _update_locally(
         self, key: str, function: Function, default: Any, wanted: UpdateRequest
@@ -298,8 +297,7 @@ class Writes:
         key: str,
         wanted: UpdateRequest,
         attempt: Callable[[UpdateRequest], Awaitable[StrongWrite]],
-        value: bytes | None,
-        function: tuple[Function, Any] | None,
+        fallback: Callable[[UpdateRequest], Awaitable[Receipt]],
     ) -> Receipt:
         """Attempt a strong write, and fall back to a local one if the policy is `degraded`."""
         core, plane = self._core, self._plane
@@ -322,9 +320,7 @@ class Writes:
             # A group that is only busy is no reason to weaken an update.
             if not degraded or error.outcome != "not_applied" or isinstance(error, OverloadTimeout):
                 raise
-        if function is not None:
-            return await self._update_locally(key, *function, wanted)
-        return await self.local(key, self._putting(key, value), ["put", value], wanted)
+        return await fallback(wanted)
 
     def _strong_receipt(self, wanted: UpdateRequest, write: StrongWrite) -> Receipt:
         if wanted.session is not None:
@@ -346,9 +342,7 @@ class Writes:
     ) -> Receipt:
         """Write strongly if the key has this version (0: does not exist). Raises `Refused`."""
         if wanted.retry is not None:
-            return await self._requests.request(
-                wanted, lambda one: self.cas(key, value, version, one)
-            )
+            return await self._requests.request(wanted, partial(self.cas, key, value, version))
         core = self._core
         core.refuse_crdt(key, "cas")
         await core.refuse_cut_off(wanted.on_partition, key, wanted.until)
@@ -368,9 +362,7 @@ class Writes:
     ) -> Receipt:
         """Apply one operation of a CRDT."""
         if wanted.retry is not None:
-            return await self._requests.request(
-                wanted, lambda one: self.operate(key, kind, op, args, one)
-            )
+            return await self._requests.request(wanted, partial(self.operate, key, kind, op, args))
         core = self._core
         core.refuse_strong(key, kind)
 

@@ -91,6 +91,10 @@ class CausalContext:
         spans = self.spans.get(actor)
         return spans[-1] if spans else 0
 
+    def highs(self) -> dict[int, int]:
+        """Return the highest seq of each actor, sorted by actor."""
+        return {actor: self.high(actor) for actor in sorted(self.spans)}
+
     def actors(self) -> list[int]:
         """Return the actors in the context, in ascending order."""
         return sorted(self.spans)
