@@ -469,9 +469,9 @@ class Leases(PublicApi):
     async def stop(self) -> None:
         """Stop renewing. Leases that were not revoked are left to expire."""
         self._stopped = True
-        all_tasks: list[asyncio.Task[Any] | None] = [self._stream, self._granting, *self._asking]
-        tasks = [task for task in all_tasks if task is not None]
-        await cancel_and_wait(tasks)
+        await cancel_and_wait(
+            [task for task in (self._stream, self._granting, *self._asking) if task]
+        )
         self.lose_all(STOPPED)
         await cancel_and_wait(self.keepers)
         await self.undoing.stop()

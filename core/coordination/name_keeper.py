@@ -37,7 +37,7 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event, Registration
-from quorate.core.system.tasks import retrieve_error
+from quorate.core.system.tasks import resolve, retrieve_error
 from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry.error_logging import log
 
@@ -274,8 +274,7 @@ class NameKeeper:
             is_bound = await self._bind(kept, lease)
         if is_bound and kept.is_wanted:
             kept.first_epoch = kept.first_epoch or kept.binding.epoch
-            if not self._first.done():
-                self._first.set_result(kept.binding)
+            resolve(self._first, kept.binding)
             return
         if is_bound:
             await self._propose(commands.name_unregister(name, kept.binding.epoch), None)

@@ -136,9 +136,7 @@ class Registry:
         try:
             return name_of(await keeper.wait_registered(seconds))
         except BaseException:
-            keeper.close()
-            if self._keepers.get(name) is keeper:
-                del self._keepers[name]
+            self._close_keeper(name, keeper)
             raise
 
     async def register(
@@ -216,6 +214,11 @@ class Registry:
             return keeper, kept if epoch == kept.binding.epoch else None
         return keeper, kept
 
+    def _close_keeper(self, name: str, keeper: NameKeeper) -> None:
+        keeper.close()
+        if self._keepers.get(name) is keeper:
+            del self._keepers[name]
+
     async def unregister(
         self,
         name: str,
@@ -276,9 +279,7 @@ class Registry:
             raise
         finally:
             if is_insisting:
-                keeper.close()
-                if self._keepers.get(name) is keeper:
-                    del self._keepers[name]
+                self._close_keeper(name, keeper)
         try:
             return results.raise_for(answer, f"unregister {name!r}")[1] > 0
         except NotFound:  # the name has another binding

@@ -52,7 +52,6 @@ FROM_DIALLER: Final = frozenset({Kind.MESSAGE, Kind.CHUNK, Kind.PING, Kind.PONG,
 
 _MESSAGE: Final = int(Kind.MESSAGE)
 _CHUNK_KIND: Final = int(Kind.CHUNK)
-_KINDS: Final = frozenset(int(kind) for kind in Kind)
 
 Event = tuple[int, bytes | bytearray]
 """(kind, payload). A chunked message appears as one MESSAGE."""
@@ -198,6 +197,6 @@ class Decoder:
         return f"a frame of {length} bytes is over the limit of {self._frame_bytes_max} {where}"
 
     def _bad_kind(self, kind: int, at: int) -> str:
-        known = kind in _KINDS
+        known = kind in list(Kind)
         text = f"unexpected {Kind(kind).name} frame" if known else f"unknown frame kind {kind:#x}"
         return f"{text} at byte {self._offset + at}"

@@ -320,7 +320,7 @@ def decode_reason(payload: bytes | bytearray) -> tuple[str, str]:
     try:
         reason = codec.loads(bytes(payload), depth_max=2)
     except codec.Malformed:
-        return "malformed", "(an unreadable reason)"
+        reason = None
     if not isinstance(reason, dict):
         return "malformed", "(an unreadable reason)"
     fields = cast("dict[Any, Any]", reason)
@@ -341,7 +341,7 @@ def _read(payload: bytes | bytearray) -> dict[str, Any]:
     fields = cast("dict[Any, Any]", message)
     if not isinstance(fields.get("t"), str):
         raise _Refuse(Code.MALFORMED, "a handshake frame has no type")
-    return cast("dict[str, Any]", fields)
+    return fields
 
 
 def _check_version(message: dict[str, Any]) -> None:

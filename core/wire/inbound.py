@@ -111,10 +111,6 @@ class InboundConnections:
         """Return whether `peer` may attempt to authenticate."""
         return peer in self._peers or self._hooks.on_stranger is not None
 
-    def why_not(self, peer: str, about: PeerMetadata) -> str:
-        """Return why an authenticated host is refused, or "" to accept it."""
-        return self._hooks.why_not(peer, about)
-
     def admit(self, established: AuthenticatedPeer) -> Refusal | None:
         """Refuse an authenticated host that is unwanted or already connected, or return None."""
         why_not = self._hooks.why_not(established.host_id, established.about)

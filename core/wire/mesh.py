@@ -203,7 +203,7 @@ class Mesh:
             peer,
             self._shared,
             address=self._overrides.get(peer, address),
-            why_not=self._inbound.why_not,
+            why_not=self._hooks.why_not,
             on_about=self._inbound.on_about,
             on_up=self._inbound.on_link_up,
             on_down=self._inbound.on_link_down,
@@ -217,15 +217,15 @@ class Mesh:
         """Remove a peer if it is known, close both directions and refuse it from now on."""
         self._pending_peers.pop(peer, None)
         state = self._peers.pop(peer, None)
-        link = self._links.pop(peer, None)
-        if state is None or link is None or self._shared is None:
+        self._links.pop(peer, None)
+        if state is None or self._shared is None:
             return
         if state.inbound is not None:
             state.inbound.close(Refusal(Code.REMOVED, "this host is no longer a peer here"))
         if self._inbound is not None and peer in self._inbound.heartbeat_threads:
             self._inbound.heartbeat_threads[peer].abort()
-        was_up = link.up
-        task = start_task(self._shared.loop, link.close())
+        was_up = state.link.up
+        task = start_task(self._shared.loop, state.link.close())
         self._closing.add(task)
         task.add_done_callback(self._closing.discard)
         if was_up:

@@ -41,7 +41,7 @@ class Counters:
     malformed: int = 0
     accept_errors: int = 0
     evicted: int = 0
-    refused: Counter[str] = field(default_factory=lambda: Counter[str]())
+    refused: Counter[str] = field(default_factory=Counter[str])
 
     def statistics(self) -> dict[str, object]:
         """All counts by name."""

@@ -8,6 +8,7 @@ urgent message waits for one chunk at most.
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass
 from typing import Final
 
 from quorate.core.errors import LimitExceeded
@@ -31,15 +32,13 @@ _URGENT_ONLY: Final = (int(Lane.URGENT),)
 _MESSAGE: Final = int(Kind.MESSAGE)
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _ChunkedMessage:
     """A message being sent in chunks. `at` is the offset of the next chunk."""
 
-    __slots__ = ("at", "message_id", "payload")
-
-    def __init__(self, message_id: int, payload: bytes) -> None:
-        self.message_id = message_id
-        self.payload = payload
-        self.at = 0
+    message_id: int
+    payload: bytes
+    at: int = 0
 
 
 class SendQueues:

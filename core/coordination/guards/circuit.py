@@ -223,12 +223,9 @@ class Circuit(GuardState):
                 await asyncio.sleep(AGAIN_S)
 
     async def _hand_in(self) -> None:
-        notification, self._notification, self._sending, done = (
-            self._notification,
-            NOTHING,
-            True,
-            False,
-        )
+        notification, self._notification = self._notification, NOTHING
+        self._sending = True
+        done = False
         try:
             done = await self._write(notification)
             self._see(await self.rows.read("local"))

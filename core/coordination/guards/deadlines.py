@@ -21,23 +21,22 @@ class Deadlines:
 
     def __init__(self, transport: GroupTransport) -> None:
         self._transport = transport
+        self._now = transport.clock.monotonic
         self._ms: int | None = None
         self._asked_at = self._answered_at = -inf
 
     async def refresh(self, timeout: float | None = None) -> None:
         """Read the cluster time, unless the last reading is fresh. Raises `Unavailable`."""
-        asked_at = self._transport.clock.monotonic()
+        asked_at = self._now()
         if asked_at > self._answered_at + FRESH_S:
             self._ms = await self._transport.read_time_ms(timeout)
-            self._asked_at, self._answered_at = asked_at, self._transport.clock.monotonic()
+            self._asked_at, self._answered_at = asked_at, self._now()
 
     def after(self, seconds: float) -> int:
         """Return the deadline that is `seconds` from now."""
         if self._ms is None:
             return 0
-        return self._ms + ceil(
-            1000 * (self._transport.clock.monotonic() - self._asked_at + seconds)
-        )
+        return self._ms + ceil(1000 * (self._now() - self._asked_at + seconds))
 
     def local(self, deadline_ms: int) -> float:
         """Return a deadline as a time of the monotonic clock; infinity if it is not known."""
