@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import islice
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, cast
@@ -42,13 +42,13 @@ def weigh(values: Iterable[object], objects_max: int = OBJECTS_MAX) -> int:
 def _inside(one: object, times: float) -> Iterable[tuple[object, float]]:
     if isinstance(one, dict):
         rows = cast("dict[Any, Any]", one)
-        for key, value in _some(rows.items(), len(rows)):
+        for key, value in _some(rows.items()):
             share = times * max(1.0, len(rows) / ELEMENTS_MAX)
             yield key, share
             yield value, share
     elif isinstance(one, list | tuple | set | frozenset | deque):
         items = cast("list[Any]", one)
-        for item in _some(items, len(items)):
+        for item in _some(items):
             yield item, times * max(1.0, len(items) / ELEMENTS_MAX)
     else:
         own = getattr(one, "__dict__", None)
@@ -56,11 +56,11 @@ def _inside(one: object, times: float) -> Iterable[tuple[object, float]]:
             yield cast(object, own), times
 
 
-def _some(items: Iterable[Any], count: int) -> Iterable[Any]:
+def _some(items: Collection[Any]) -> Iterable[Any]:
     """Return an even sample of at most `ELEMENTS_MAX` items."""
-    if count <= ELEMENTS_MAX:
+    if len(items) <= ELEMENTS_MAX:
         return items
-    step = count / ELEMENTS_MAX
+    step = len(items) / ELEMENTS_MAX
     wanted = {int(n * step) for n in range(ELEMENTS_MAX)}
     last = max(wanted) + 1
     return (item for n, item in enumerate(islice(items, last)) if n in wanted)

@@ -119,13 +119,12 @@ class HealthMonitor:
             del self._seen[activation]
 
     def _check_agent(self, activation: Activation, now: float) -> None:
-        cls = activation.cls.cls
         idle = activation.idle
         seen = self._seen.get(activation)
         if seen is None:
-            if idle and cls.memory_mb is None and not _is_checked(activation):
+            if idle and not _is_always_watched(activation):
                 return
-            seen = self._seen[activation] = _MonitoredAgent.first_seen(now, activation)
+            self._seen[activation] = _MonitoredAgent.first_seen(now, activation)
             return
         if now <= seen.at:
             return
@@ -135,7 +134,7 @@ class HealthMonitor:
             self._do(activation, seen, action)
         self._check_later(activation, seen, now)
         seen.quiet = seen.quiet + 1 if idle and not seen.history.findings else 0
-        if seen.quiet > QUIET_CHECKS and cls.memory_mb is None and not _is_checked(activation):
+        if seen.quiet > QUIET_CHECKS and not _is_always_watched(activation):
             activation.meter = None
             self._seen.pop(activation, None)
 
@@ -319,8 +318,10 @@ def _has_check(activation: Activation) -> bool:
     return activation.cls.cls.check_state is not AgentHooks.check_state
 
 
-def _is_checked(activation: Activation) -> bool:
-    return activation.cls.cls.backup_s is not None or _has_check(activation)
+def _is_always_watched(activation: Activation) -> bool:
+    """Return whether the agent's class needs checks even while the agent is idle."""
+    cls = activation.cls.cls
+    return cls.memory_mb is not None or cls.backup_s is not None or _has_check(activation)
 
 
 async def _restored(copies: StateCopies, why: str, agent: AgentHooks) -> None:

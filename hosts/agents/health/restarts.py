@@ -203,6 +203,10 @@ class Restarts:
         self.reasons[life] = (self._group.clock.wall(), why[:REASON_CHARS_MAX])
         drop_oldest(self.reasons, BROKEN_AGENTS_KEPT)
 
+    def _end_wait(self, name: str, epoch: int) -> None:
+        if self._waiting.get(name, (0,))[0] == epoch:
+            del self._waiting[name]
+
     def _later(self, activation: Activation, why: str, wait_s: float, *, fresh: bool) -> None:
         name, epoch = activation.name, activation.epoch
         self._record_failure(activation, why)
@@ -215,8 +219,7 @@ class Restarts:
             if fresh:
                 await self._rebind(name, epoch)
         finally:
-            if self._waiting.get(name, (0,))[0] == epoch:
-                del self._waiting[name]
+            self._end_wait(name, epoch)
         record = self._group.machine.agent(name)
         if record is None or not self.this_host.placed_here(record) or record.status == "failed":
             return
@@ -289,8 +292,7 @@ class Restarts:
             except QuorateError as error:
                 self.context.on_problem(f"agent {name!r} could not be marked as failed: {error}")
             finally:
-                if self._waiting.get(name, (0,))[0] == epoch:
-                    del self._waiting[name]
+                self._end_wait(name, epoch)
 
         self._tasks.spawn(tell())
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import zlib
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.consistency.replica.states import GROUP
@@ -82,13 +83,9 @@ def unpack(data: bytes) -> StateCopy:
 def newest(found: list[bytes | None]) -> StateCopy | None:
     """Return the newest intact copy, or None."""
     whole: list[StateCopy] = []
-    for data in found:
-        if data is None:
-            continue
-        try:
+    for data in filter(None, found):
+        with suppress(CorruptStorage):
             whole.append(unpack(data))
-        except CorruptStorage:
-            continue
     return max(whole, key=lambda one: one.number, default=None)
 
 

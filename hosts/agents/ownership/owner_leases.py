@@ -22,6 +22,7 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.agents.ownership import lease_owner
 from quorate.core.machine.machine import Machine
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.tasks import retrieve_error, shield
 from quorate.core.values import codec
 from quorate.hosts.agents.ownership import stop_reasons
@@ -114,7 +115,7 @@ class OwnerLeases:
         if isinstance(owner, Session):
             owner.when_closed(lambda: self._end(owner))
         else:
-            owner.add_done_callback(lambda task: self._on_task_done(task))
+            owner.add_done_callback(self._on_task_done)
 
     async def _grant(self, holding: _Holding, timeout_s: float) -> Lease:
         lease = await self.granted.grant(self._ttl_s, timeout=timeout_s)
@@ -172,8 +173,7 @@ class OwnerLeases:
 
     def _remember(self, lease: int, text: str) -> None:
         self._strings[lease] = text
-        while len(self._strings) > STRINGS_KEPT:
-            self._strings.popitem(last=False)
+        drop_oldest(self._strings, STRINGS_KEPT)
 
     def text_of(self, lease: int) -> str | None:
         """Return the description of a lease's owner, if this host has seen it."""

@@ -19,7 +19,7 @@ from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.names import check_name, home_of
 from quorate.hosts.agents.model.turn import current_turn
-from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
+from quorate.hosts.agents.ownership.owner_leases import Owner, OwnerLeases
 
 LEASE: Final = "lease:"
 
@@ -55,18 +55,16 @@ async def _named(owner: Any, leases: OwnerLeases, until: float) -> str:
         return lease_owner(owner.id)
     if isinstance(owner, int) and not isinstance(owner, bool) and owner > 0:
         return lease_owner(owner)  # the ID of a lease that is renewed elsewhere
-    if isinstance(owner, Session):
-        return lease_owner((await leases.lease_of(owner, until)).id)
-    if isinstance(owner, asyncio.Task):
-        task = cast("asyncio.Task[Any]", owner)
-        _check_task(task)
-        return lease_owner((await leases.lease_of(task, until)).id)
+    if isinstance(owner, Session | asyncio.Task):
+        holder = cast("Owner", owner)
+        _refuse_turn_task(holder)
+        return lease_owner((await leases.lease_of(holder, until)).id)
     return agent_owner(name_of(owner, "owner="))
 
 
-def _check_task(task: asyncio.Task[Any]) -> None:
+def _refuse_turn_task(owner: Owner) -> None:
     turn = current_turn.get()
-    if turn is not None and task is asyncio.current_task():
+    if turn is not None and owner is asyncio.current_task():
         raise UsageError(
             f"owner=: this task runs the turns of agent {turn.activation.name!r} only while that "
             "agent is in memory: use owner=self"

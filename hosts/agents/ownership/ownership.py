@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.errors import UsageError
 from quorate.core.group.agent_commands import Bindings
+from quorate.core.structures.dicts import drop_oldest
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.agent_monitors import DownNotices
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
@@ -94,8 +95,7 @@ class Ownership:
                     self._reasons.move_to_end(name)
                 elif record.owners and self._this_host.placed_here(record):
                     self.leases.learn(leases_in(record.owners), self._group.machine)
-            while len(self._reasons) > REASONS_KEPT:
-                self._reasons.popitem(last=False)
+            drop_oldest(self._reasons, REASONS_KEPT)
             self.monitors.on_applied(changes)
         self.downs.on_applied(changes, downs)
 

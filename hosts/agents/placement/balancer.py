@@ -11,6 +11,7 @@ balancer therefore first evens out the agents that are in use, which it asks the
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -91,7 +92,7 @@ class Balancer:
         self._after: dict[int, str] = {}
         """Lease -> the last agent that was considered."""
         self._counts: dict[str, int] = dict.fromkeys(("looks", "moved", "failed"), 0)
-        self._why: dict[str, int] = {}
+        self._why = Counter[str]()
         self.group.requests.handle(IN_USE, self._on_in_use)
 
     # --- lifecycle --------------------------------------------------------------------------------
@@ -273,7 +274,7 @@ class Balancer:
         else:
             self.group.error_log.succeeded(what)
             self._counts["moved"] += 1
-            self._why[move.why] = self._why.get(move.why, 0) + 1
+            self._why[move.why] += 1
 
     def statistics(self) -> dict[str, Any]:
         return {

@@ -407,10 +407,10 @@ class FailoverPlacer:
             )
         except Refused:  # the agent moved or died, or the host left: check in the next pass
             self.candidates.occupancy.forget(record.name)
-            self._on_failed("refused")
+            self._counts["refused"] += 1
+            self._left += 1
         except QuorateError as error:
-            self.group.error_log.ended(PLACEMENT, error)
-            self._on_failed("unavailable")
+            self._on_unavailable(error)
         else:
             self._counts["placed"] += 1
             if record.lease and not is_handed_over:
@@ -427,17 +427,16 @@ class FailoverPlacer:
         except Refused:
             self._counts["refused"] += 1
         except QuorateError as error:
-            self.group.error_log.ended(PLACEMENT, error)
-            self._on_failed("unavailable")
+            self._on_unavailable(error)
         else:
             self._counts["expired"] += 1
             self._progress += 1
 
-    def _on_failed(self, how: str) -> None:
-        self._counts[how] += 1
+    def _on_unavailable(self, error: QuorateError) -> None:
+        self.group.error_log.ended(PLACEMENT, error)
+        self._counts["unavailable"] += 1
         self._left += 1
-        if how == "unavailable":
-            self._cut_off += 1
+        self._cut_off += 1
 
     # --- shutdown ---------------------------------------------------------------------------------
 

@@ -97,10 +97,9 @@ class LoadMeter:
         reading: LoadSample = self.probe()
         former = self._reports.get(self.context.host_id)
         cpu = max(reading.cpu_machine, reading.cpu_process)
-        if former is not None:
-            cpu = former.load.cpu + part * (cpu - former.load.cpu)
         memory = reading.memory
         if former is not None:
+            cpu = former.load.cpu + part * (cpu - former.load.cpu)
             memory = former.load.memory + part * (memory - former.load.memory)
         self._reports[self.context.host_id] = Report(
             Load(cpu, memory, self._lag_s),

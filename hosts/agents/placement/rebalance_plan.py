@@ -15,7 +15,7 @@ later rebalancing leaves them there.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from quorate.hosts.agents.placement.counts import Counts
@@ -210,17 +210,13 @@ def _fair_share(pool: HostPool, counts: Counts) -> float:
 
 def _off_draining(plan: _Plan) -> None:
     for source in plan.pool.hosts:
-        if source.view.draining:
-            _send_off(plan, source, plan.movable.get(source.id, ()), "draining")
-
-
-def _send_off(plan: _Plan, source: PoolHost, rows: Iterable[MovableAgent], why: str) -> None:
-    for agent in list(rows):
-        if plan.full:
-            return
-        target = plan.target(agent, source)
-        if target is not None:
-            plan.move(agent, source, target, why)
+        if not source.view.draining:
+            continue
+        for agent in list(plan.movable.get(source.id, ())):
+            if plan.full:
+                return
+            if (target := plan.target(agent, source)) is not None:
+                plan.move(agent, source, target, "draining")
 
 
 def _over_quota(one: PoolHost, counts: Counts) -> str:
@@ -239,18 +235,16 @@ def _off_quota(plan: _Plan) -> None:
     """Move the agents with the largest reservations first, which needs the fewest moves."""
     for source in plan.pool.hosts:
         while not plan.full and (name := _over_quota(source, plan.counts)):
-            rows = plan.movable.get(source.id, [])
             rows = sorted(
-                (one for one in rows if _amount(one, name) > 0),
+                (one for one in plan.movable.get(source.id, ()) if _amount(one, name) > 0),
                 key=lambda agent: (not agent.is_idle, -_amount(agent, name), agent.name),
             )
-            before = len(plan.moves)
             for agent in rows:
                 target = plan.target(agent, source)
                 if target is not None:
                     plan.move(agent, source, target, "quota")
                     break
-            if len(plan.moves) == before:
+            else:
                 break
 
 

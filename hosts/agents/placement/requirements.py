@@ -119,7 +119,7 @@ def demand(
     wishes = _map("hints", hints)
     for name in wishes:
         if name not in HINTS:
-            raise UsageError(f"hints= has no {name!r}; {_suggest(str(name), HINTS)}")
+            raise UsageError(f"hints= has no {name!r}; {_suggest_hint(str(name))}")
     return Requirements(
         kind,
         version,
@@ -143,10 +143,9 @@ def _map(what: str, value: object) -> dict[Any, Any]:
     return dict(cast("Mapping[Any, Any]", value))
 
 
-def _suggest(name: str, known: Iterable[str]) -> str:
-    names = tuple(known)
-    near = difflib.get_close_matches(name, names, n=1, cutoff=0.6)
-    return f"did you mean {near[0]!r}?" if near else f"valid names are {', '.join(names)}"
+def _suggest_hint(name: str) -> str:
+    near = difflib.get_close_matches(name, HINTS, n=1, cutoff=0.6)
+    return f"did you mean {near[0]!r}?" if near else f"valid names are {', '.join(HINTS)}"
 
 
 def _resources(given: dict[Any, Any], memory_mb: float | None) -> Pairs:

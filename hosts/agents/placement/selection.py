@@ -203,10 +203,8 @@ def _narrowed(
     shares.
     """
     for host in (demand.host, demand.near and where(demand.near)):
-        if host:
-            kept = [one for one in fitting if one.id == host]
-            if kept:
-                return kept
+        if host and (kept := [one for one in fitting if one.id == host]):
+            return kept
     if demand.avoid:
         avoided = {*demand.avoid, *map(where, demand.avoid)}
         fitting = [one for one in fitting if one.id not in avoided] or fitting

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Coroutine, Iterable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -48,12 +49,10 @@ LOADS_PER_CHECK_MAX: Final = 200
 SCAN_PAGE_AGENTS: Final = 500
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class _Attempt:
-    __slots__ = ("turn",)
-
-    def __init__(self) -> None:
-        self.turn: Turn | None = None
-        """Set when the work starts."""
+    turn: Turn | None = None
+    """Set when the work starts."""
 
 
 class Deliveries:

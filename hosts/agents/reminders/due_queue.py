@@ -90,10 +90,8 @@ class DueQueue:
 
     def set(self, name: str, rows: Mapping[Key, int]) -> None:
         """Replace an agent's deliveries with `rows`, which maps each key to its due time."""
-        known = self._rows.get(name)
-        if known is not None:
-            for key in [key for key in known if key not in rows]:
-                self.remove(name, key)
+        for key in [key for key in self.keys(name) if key not in rows]:
+            self.remove(name, key)
         for key, due_ms in rows.items():
             self.add(name, key, due_ms)
 

@@ -58,12 +58,17 @@ def plan(now_ms: int, *, after: float | None, at: float | None, every: float | N
     return Plan(due_ms, period_ms)
 
 
-def _seconds(what: str, value: object, least_s: float) -> float:
-    if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):
-        raise UsageError(f"{what}= must be a number of seconds, not {value!r:.60}")
-    if not least_s <= value <= SPAN_MAX_S:
+def _seconds(what: str, value: float, least_s: float) -> float:
+    if not least_s <= check_seconds(what, value) <= SPAN_MAX_S:
         raise UsageError(f"{what}= must be {least_s:g} to {SPAN_MAX_S:g} seconds, not {value!r}")
     return float(value)
+
+
+def check_seconds(what: str, value: object) -> float:
+    """Return `value`, or raise `UsageError` unless it is a finite number."""
+    if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):
+        raise UsageError(f"{what}= must be a number of seconds, not {value!r:.60}")
+    return value
 
 
 def check_id(id_: object) -> str:

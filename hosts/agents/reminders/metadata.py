@@ -113,10 +113,9 @@ def kept(group: Group, holder: ActivationProtocol, reminder: Reminder) -> tracin
 
 
 def _counts(group: Group, row: Row | None) -> bool:
-    agent = None if row is None else group.machine.agent(row.agent)
-    if row is None or agent is None or agent.life != row.life:
+    if row is None or (agent := group.machine.agent(row.agent)) is None:
         return False
-    return row.is_of(group.machine.reminder(row.agent, row.id))
+    return agent.life == row.life and row.is_of(group.machine.reminder(row.agent, row.id))
 
 
 async def forget_old(group: Group) -> None:

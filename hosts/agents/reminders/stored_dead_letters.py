@@ -68,7 +68,7 @@ class StoredDeadLetters:
         """Make a message a dead letter, unless it was handled meanwhile."""
         written = _rewritten(row, message, why)
         command = commands.txn(
-            [commands.compare(row.key, "version", "=", row.version, ns=AGENT_MESSAGES)],
+            [_unchanged(row)],
             [
                 commands.put(row.key, written, ns=AGENT_MESSAGES),
                 list_as_dead(message, row.key, ""),
@@ -102,7 +102,7 @@ class StoredDeadLetters:
             if sizes[owner] <= durable_message.DEAD_BYTES_MAX:
                 continue
             command = commands.txn(
-                [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
+                [_unchanged(record)],
                 [commands.delete(key, AGENT_MESSAGES), commands.delete(row.key, DEAD)],
             )
             with self._context.error_log.attempt(CLEANUP):
@@ -154,7 +154,7 @@ class StoredDeadLetters:
         record, message = dead
         data = _rewritten(record, message, "")
         command = commands.txn(
-            [commands.compare(key, "version", "=", record.version, ns=AGENT_MESSAGES)],
+            [_unchanged(record)],
             [commands.put(key, data, ns=AGENT_MESSAGES), commands.delete(listed, DEAD)],
         )
         _, _, answer = await self._group.propose(command, 2 * len(listed) + len(data), None)
@@ -165,3 +165,7 @@ class StoredDeadLetters:
 def _rewritten(row: KvRecord, message: DurableMessage, why: str) -> bytes:
     """Return the next value of a message's row: a dead letter, or pending if `why` is empty."""
     return codec.dumps([read_stamped(row.value)[0] + 1, message._replace(why=why).encode()])
+
+
+def _unchanged(row: KvRecord) -> commands.Command:
+    return commands.compare(row.key, "version", "=", row.version, ns=AGENT_MESSAGES)

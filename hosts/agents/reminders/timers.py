@@ -20,6 +20,7 @@ from quorate.core.telemetry import tracing
 from quorate.core.values.value_checks import zero_if_passed
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.agents.model.turn import current_turn
+from quorate.hosts.agents.reminders.due_times import check_seconds
 from quorate.hosts.agents.reminders.retries import describe_error
 
 if TYPE_CHECKING:
@@ -121,7 +122,9 @@ class Timers:
 
     def _plan(self, timer: Timer) -> None:
         delay_s = max(0.0, timer.at - self._now())
-        timer.planned = self._context.group.scheduler.call_later(delay_s, lambda: self._fire(timer))
+        timer.planned = self._context.group.scheduler.call_later(
+            delay_s, partial(self._fire, timer)
+        )
 
     def on_woke(self) -> None:
         """Reschedule all timers after this process was suspended, or the cluster was paused."""
@@ -149,9 +152,7 @@ class Timers:
                     await result
 
         try:
-            timer.activation.post(
-                turn, label="timer", done=lambda error: self._on_done(timer, error)
-            )
+            timer.activation.post(turn, label="timer", done=partial(self._on_done, timer))
         except QuorateError:
             self.end(timer)  # the activation has ended or is leaving
 
@@ -203,9 +204,5 @@ class Timers:
 
 
 def _check(what: str, value: float | None, least_s: float) -> None:
-    if value is None:
-        return
-    if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):  # pyright: ignore[reportUnnecessaryIsInstance]
-        raise UsageError(f"{what}= must be a number of seconds, not {value!r:.60}")
-    if value < least_s:
+    if value is not None and check_seconds(what, value) < least_s:
         raise UsageError(f"{what}= must be at least {least_s:g} seconds, not {value!r}")
