@@ -18,7 +18,7 @@ Each key is read from one of its owners. If every store is on all hosts, only th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -106,7 +106,7 @@ class BackupJob:
     async def _close(self) -> None:
         if self._copy is not None:
             await self._copy.close()
-        await self._everywhere(self._asked, lambda host: self._ask(host, handler.END, []))
+        await self._everywhere(self._asked, handler.END, [])
 
     def _left(self) -> float:
         return max(0.0, self._until - self._runtime.clock.monotonic())
@@ -115,10 +115,12 @@ class BackupJob:
         return await self._group.requests.ask(host, method, [self._number, *args], seconds)
 
     async def _everywhere(
-        self, hosts: list[str], ask: Callable[[str], Awaitable[Any]]
+        self, hosts: list[str], method: str, args: list[Any], seconds: float = ASK_S
     ) -> dict[str, Any]:
         """Ask the hosts concurrently, and return the answer or error of each."""
-        answers = await asyncio.gather(*(ask(host) for host in hosts), return_exceptions=True)
+        answers = await asyncio.gather(
+            *(self._ask(host, method, args, seconds) for host in hosts), return_exceptions=True
+        )
         for answer in answers:
             if isinstance(answer, BaseException) and not isinstance(answer, QuorateError):
                 raise answer
@@ -140,7 +142,7 @@ class BackupJob:
                 if await self._copied_at_rest(reached):
                     return
             finally:
-                await self._everywhere(reached, lambda host: self._ask(host, handler.RELEASE, []))
+                await self._everywhere(reached, handler.RELEASE, [])
             await self._close()
             self._copy, self._asked = None, []
             if not self._left():
@@ -173,9 +175,7 @@ class BackupJob:
         asked = self._whom_to_ask(reached) if self._runtime.stores.is_open else []
         await self._from_all(asked, handler.PREPARE)
         seconds = min(HOLD_S, self._left())
-        held = await self._everywhere(
-            reached, lambda host: self._ask(host, handler.HOLD, [seconds], seconds + 1)
-        )
+        held = await self._everywhere(reached, handler.HOLD, [seconds], seconds + 1)
         if not all(answer is True for answer in held.values()):
             return False
         self._asked = asked
@@ -185,12 +185,10 @@ class BackupJob:
             self.missing = tuple(sorted({*self.missing, *unreachable}))
         await self._group.reads.wait_read_point(self._left())
         self._copy = await self._runtime.backups.copies.group(f"{self._number:x}")
-        released = await self._everywhere(
-            reached, lambda host: self._ask(host, handler.RELEASE, [])
-        )
-        self._runtime.stores.refresh()
-        self._replica_counts = self._replicas()
+        released = await self._everywhere(reached, handler.RELEASE, [])
         stores = self._runtime.stores
+        stores.refresh()
+        self._replica_counts = self._replicas()
         if stores.is_open and stores.replica.deleted != set(self._deleted_stores):
             return False  # the copies may have a part of a store that was just deleted
         if epoch != self._ring_epoch() or not self._homes.keys() >= {
@@ -201,9 +199,7 @@ class BackupJob:
 
     async def _from_all(self, hosts: list[str], method: str) -> list[Any]:
         """Send a request to all of `hosts`. Return their answers, or raise the first error."""
-        answers = await self._everywhere(
-            hosts, lambda host: self._ask(host, method, [self._left()], self._left())
-        )
+        answers = await self._everywhere(hosts, method, [self._left()], self._left())
         for answer in answers.values():
             if isinstance(answer, QuorateError):
                 raise answer

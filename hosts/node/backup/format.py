@@ -102,9 +102,9 @@ def parts_of(file: BinaryIO, size_bytes: int, name: str) -> Iterator[tuple[int, 
 def _read_preamble(found: bytes, name: str) -> None:
     if found == PREAMBLE:
         return
+    if found and PREAMBLE.startswith(found):
+        raise _cut_off(name, 0, len(found))
     if not found.startswith(SIGN):
-        if found and PREAMBLE.startswith(found):
-            raise _cut_off(name, 0, len(found))
         raise UsageError(f"{name} is not a backup that `quorate backup` made")
     number = found[len(SIGN) :].partition(b"\n")[0]
     if number.isdigit() and int(number) > BACKUP_FORMAT:
@@ -112,8 +112,6 @@ def _read_preamble(found: bytes, name: str) -> None:
             f"{name} is a backup of format {int(number)}; this program reads up to format "
             f"{BACKUP_FORMAT}: restore it with the release that wrote it, or a later one"
         )
-    if PREAMBLE.startswith(found):
-        raise _cut_off(name, 0, len(found))
     raise damaged(name, 0, "its preamble was changed")
 
 

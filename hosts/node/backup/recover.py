@@ -52,7 +52,7 @@ class Survivor(NamedTuple):
 
 def survey(data: str | Path, *, keep_host: str | None = None) -> Recovery:
     """Return what `recover` would do, without changing anything. Raises the same errors."""
-    with _opened(Path(checked_path(data, "data")), keep_host) as survivor:
+    with _opened(data, keep_host) as survivor:
         return plan_for(survivor)
 
 
@@ -81,7 +81,7 @@ def recover(data: str | Path, *, keep_host: str | None = None, revision_above: i
         StorageFailed: The folder could not be written. The recovery did not take effect.
     """
     revisions.check_above(revision_above)
-    with _opened(Path(checked_path(data, "data")), keep_host) as survivor:
+    with _opened(data, keep_host) as survivor:
         plan = plan_for(survivor)
         survivor.log.commit_blocking()  # so that the saved copy has the complete log
         saved_log = _keep_log(survivor.folder)
@@ -114,9 +114,9 @@ def _folder_of(data: Path, keep_host: str | None) -> Path:
 
 
 @contextmanager
-def _opened(data: Path, keep_host: str | None) -> Generator[Survivor]:
+def _opened(data: str | Path, keep_host: str | None) -> Generator[Survivor]:
     """Open the survivor's folder. The lock on the log keeps the host from starting meanwhile."""
-    folder = _folder_of(data, keep_host)
+    folder = _folder_of(Path(checked_path(data, "data")), keep_host)
     with open_log(folder, once={"folder": token_hex(8)}) as log:
         host = log.identity.get("host", "")
         if keep_host not in (None, host):
@@ -168,7 +168,7 @@ def plan_for(survivor: Survivor) -> Recovery:
         )
     lost = tuple(member.id for member in configuration.members if member.id != host)
     doubt = verdict_on(survivor.folder) or journal.doubt
-    return Recovery(*(str(survivor.folder), host, committed, journal.last_index, lost), doubt=doubt)
+    return Recovery(str(survivor.folder), host, committed, journal.last_index, lost, doubt=doubt)
 
 
 # --- recovering -----------------------------------------------------------------------------------

@@ -45,16 +45,18 @@ def was_added_since(journal: Journal, about: PeerMetadata) -> bool:
     follow such a member nor vote for it.
     """
     ours, theirs = journal.configuration_at(journal.last_index)[0], about.get(MEMBER_AT)
-    is_same_group = bool(journal.group) and about.get("group") == journal.group
-    return is_same_group and isinstance(theirs, int) and theirs > ours
+    return _is_same_group(journal, about) and isinstance(theirs, int) and theirs > ours
 
 
 def was_removed(journal: Journal, peer: str, about: PeerMetadata) -> bool:
     """Return whether an unknown peer belonged to this group until a committed change."""
     index, configuration = journal.configuration_at(journal.last_index)
-    is_same_group = bool(journal.group) and about.get("group") == journal.group
     is_absent = peer not in configuration and index <= journal.getRaftCommitIndex()
-    return is_same_group and is_absent and not was_added_since(journal, about)
+    return _is_same_group(journal, about) and is_absent and not was_added_since(journal, about)
+
+
+def _is_same_group(journal: Journal, about: PeerMetadata) -> bool:
+    return bool(journal.group) and about.get("group") == journal.group
 
 
 def peer_addresses(host_id: str, configuration: Configuration) -> dict[str, str | None]:

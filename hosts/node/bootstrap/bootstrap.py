@@ -24,12 +24,11 @@ from quorate.core.raft.members import Configuration, Member
 from quorate.core.system.clock import NO_TIMER, Clock, Timer
 from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
+from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.node.datadir.diverged import has_quarantined
 from quorate.hosts.node.datadir.folder import DataFolder
 from quorate.hosts.node.logs.reporter import listed
 from quorate.hosts.settings.config import Settings
-
-PeerMetadata = Mapping[str, str | int]
 
 FOUND = "found"
 AHEAD_AFTER_S = 3.0
@@ -147,7 +146,6 @@ class Bootstrap:
 
     def stop(self) -> None:
         self._timer.cancel()
-        self._timer = NO_TIMER
 
     @property
     def _configuration(self) -> Configuration:
@@ -155,11 +153,10 @@ class Bootstrap:
 
     def about(self) -> dict[str, str | int]:
         """Return the handshake fields about this host's folder and group."""
-        configuration = self._configuration
         return {
             "folder": self._journal.folder_id,
             "group": self._journal.group,
-            "empty": int(not configuration.members and not self._quarantine),
+            "empty": int(not self._configuration.members and not self._quarantine),
             "found": int(self._settings.found),
         }
 

@@ -37,7 +37,7 @@ class CopiedFolderCheck:
 
     def on_leader(self, leader: str | None) -> None:
         """Start checking when the leader is lost, and stop when one is known."""
-        self._cancel()
+        self._timer.cancel()
         self._logged = None
         if leader is None and not self._stopped:
             self._timer = self._call_later(REPORT_AFTER_S, self._check)
@@ -45,11 +45,7 @@ class CopiedFolderCheck:
     def stop(self) -> None:
         """Stop checking. Safe to call twice."""
         self._stopped = True
-        self._cancel()
-
-    def _cancel(self) -> None:
         self._timer.cancel()
-        self._timer = NO_TIMER
 
     def _check(self) -> None:
         self._timer = self._call_later(REPORT_AFTER_S, self._check)

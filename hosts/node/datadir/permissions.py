@@ -38,7 +38,8 @@ def keep_private(folder: Path) -> None:
         log.warning(
             "other accounts on this machine could read the data folder %s (%d files and folders "
             "in it): from now on only its owner can",
-            *(folder, len(read)),
+            folder,
+            len(read),
         )
 
 

@@ -14,7 +14,7 @@ from quorate.core.errors import Held, QuorateError, Stopped, Timeout
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.rewrite import missing_bytes
-from quorate.core.system.tasks import shield
+from quorate.core.system.tasks import retrieve_error, shield
 from quorate.hosts.node.datadir.folder import completion
 from quorate.hosts.node.datadir.free_pages import free_pages_bytes, is_wasteful
 from quorate.hosts.node.disk_space.reserve import DiskReserve
@@ -103,7 +103,7 @@ class Compactor:
             Stopped: The host has stopped.
         """
         task = self._tasks.spawn(self._compact(timeout_s))
-        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        task.add_done_callback(retrieve_error)
         await asyncio.wait([task], timeout=timeout_s)
         if not task.done():
             raise Timeout(

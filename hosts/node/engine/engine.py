@@ -181,11 +181,9 @@ class AgentEngine:
             key.startswith(hosts.PREFIX) for key in changed_keys(effects.events, hosts.NAMESPACE)
         ):
             self._check_hosts()
-        changes, downs, message_keys = (
-            effects.agent_changes,
-            effects.agent_downs,
-            effects.agent_messages,
-        )
+        changes = effects.agent_changes
+        downs = effects.agent_downs
+        message_keys = effects.agent_messages
         if changes:
             for _, record, _ in changes:
                 if record is not None and record.lease and not parts.directory.runs(record):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
+from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.core.group.group import Group
@@ -16,22 +17,24 @@ LISTED_WORKERS_MAX: Final = 100
 """The number of workers that are listed for one queue. All are counted."""
 
 
+@dataclass(eq=False, repr=False)
 class QueueActivity:
     """Describes the queues of the whole cluster, from one host's copy of the state."""
 
-    def __init__(self, group: Group, jobs: Jobs, clients: ClientRegistry) -> None:
-        self._group, self._jobs, self._clients = group, jobs, clients
+    group: Group
+    jobs: Jobs
+    clients: ClientRegistry
 
     async def one(self, name: str, timeout_s: float) -> Row:
         """Describe a queue. One that does not exist is empty, and has the default options."""
-        consumers, silent = await self._clients.consumers([name], timeout_s)
-        more = {"unanswered": silent, "revision": self._group.machine.revision}
+        consumers, silent = await self.clients.consumers([name], timeout_s)
+        more = {"unanswered": silent, "revision": self.group.machine.revision}
         return self._describe([name], consumers, silent)[0] | more
 
     async def page(self, after: str, limit: int, timeout_s: float) -> tuple[list[Row], list[str]]:
         """Describe the queues that have jobs or consumers. Also return the silent hosts."""
-        consumers, silent = await self._clients.consumers(None, timeout_s)
-        names = {*self._group.machine.jobs.queues(after, limit), *(c["queue"] for c in consumers)}
+        consumers, silent = await self.clients.consumers(None, timeout_s)
+        names = {*self.group.machine.jobs.queues(after, limit), *(c["queue"] for c in consumers)}
         # This is the order of the stored queues.
         following = (name for name in names if not after or f"{name}*" > f"{after}*")
         ordered = sorted(following, key=lambda name: f"{name}*")[:limit]
@@ -41,7 +44,7 @@ class QueueActivity:
         """Describe the queues whose ready jobs have no worker, the longest wait first."""
         names, after, running = list[str](), "", self._running()
         for _ in range(STATISTICS_QUEUES_MAX // CHECK_QUEUES):
-            page = self._group.machine.jobs.queues(after, CHECK_QUEUES)
+            page = self.group.machine.jobs.queues(after, CHECK_QUEUES)
             names += [name for name in page if self._unattended_stages(name, running[name])]
             if len(page) < CHECK_QUEUES:
                 break
@@ -49,24 +52,24 @@ class QueueActivity:
             await asyncio.sleep(0)
         if not names:
             return []
-        found = self._describe(names, *await self._clients.consumers(names, timeout_s))
+        found = self._describe(names, *await self.clients.consumers(names, timeout_s))
         return sorted((one for one in found if one["unserved"]), key=lambda one: -one["oldest_s"])
 
     def _running(self) -> defaultdict[str, Counter[tuple[int, int]]]:
         """Count the running jobs by queue, and by (stage, process)."""
         found = defaultdict[str, Counter[tuple[int, int]]](Counter)
-        for (queue, _), row in self._group.machine.jobs.takes().items():
+        for (queue, _), row in self.group.machine.jobs.takes().items():
             found[queue][row.stage, row.process] += 1
         return found
 
     def _unattended_stages(self, name: str, running: Counter[tuple[int, int]]) -> set[int]:
         """Return the stages that have ready jobs and no running one, unless the jobs are new."""
-        stages = self._group.machine.jobs.ready(name).keys() - {stage for stage, _ in running}
-        is_old = stages and self._jobs.writes.figures(name)["oldest_s"] >= UNSERVED_AFTER_S
+        stages = self.group.machine.jobs.ready(name).keys() - {stage for stage, _ in running}
+        is_old = stages and self.jobs.writes.figures(name)["oldest_s"] >= UNSERVED_AFTER_S
         return stages if is_old else set()
 
     def _describe(self, names: list[str], consumers: list[Row], silent: list[str]) -> list[Row]:
-        stored, running = self._group.machine.jobs, self._running()
+        stored, running = self.group.machine.jobs, self._running()
         by_queue, found = defaultdict[str, list[Row]](list), list[Row]()
         for one in consumers:
             by_queue[one["queue"]].append(one)
@@ -77,7 +80,7 @@ class QueueActivity:
             stages = () if silent else self._unattended_stages(name, running[name]) - served
             found.append({
                 "name": name,
-                **self._jobs.writes.figures(name),
+                **self.jobs.writes.figures(name),
                 "ready": sum(ready.values()),
                 "running": running[name].total(),
                 "done_total": stored.done_total(name),
@@ -90,7 +93,7 @@ class QueueActivity:
         return found
 
     def _options(self, name: str) -> dict[str, Any]:
-        rules = self._group.machine.jobs.rules(name)
+        rules = self.group.machine.jobs.rules(name)
         return {
             "retry": rules.tries,
             "retry_delay": rules.delay_s,

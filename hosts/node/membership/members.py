@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, Literal, Protocol, TypeVar, Unpack
 
 from quorate.core.calls.public_api import PublicApi
@@ -512,22 +513,19 @@ class Members(PublicApi):
             if isinstance(error, NotNow):
                 reply(NotCommitted(str(error)))  # the caller retries
             else:
-                _answer(reply)(error)
+                _answer(reply, error)
 
         self._runtime.raft.change_members(change, done)
 
     def _on_transfer(self, peer: str, args: list[Any], reply: Reply) -> None:
         (target,) = args
-        self._runtime.raft.transfer(target, _answer(reply))
+        self._runtime.raft.transfer(target, partial(_answer, reply))
 
 
-def _answer(reply: Reply) -> Callable[[Exception | None], None]:
-    def done(error: Exception | None) -> None:
-        if error is None:
-            reply(True)
-        elif isinstance(error, QuorateError):
-            reply(error)
-        else:
-            reply(OutcomeUnknown(str(error)))
-
-    return done
+def _answer(reply: Reply, error: Exception | None) -> None:
+    if error is None:
+        reply(True)
+    elif isinstance(error, QuorateError):
+        reply(error)
+    else:
+        reply(OutcomeUnknown(str(error)))

@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any, Protocol
 
 from quorate.consistency.merkle import initiator
+from quorate.consistency.replica.states import joined
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import Stopped
 from quorate.core.group.signals import Signal
@@ -86,6 +87,7 @@ class Partition(PublicApi):
     def __init__(
         self,
         host_id: str,
+        stores: Stores,
         *,
         read_links: Callable[[], Links],
         clock: Clock,
@@ -109,8 +111,7 @@ class Partition(PublicApi):
         self._reports_total = 0
         self._counts = dict.fromkeys(("partitioned", "healed"), 0)
         self.listeners: list[Callable[[PartitionEvent], None]] = []
-        self.stores: Stores | None = None
-        """Set by the owner of the stores. Without stores there is nothing to reconcile."""
+        self.stores = stores
 
     # --- public API -------------------------------------------------------------------------------
 
@@ -249,21 +250,19 @@ class Partition(PublicApi):
 
     def _note_positions(self, now: float) -> None:
         """Record the replication positions every second, because a partition is detected late."""
-        if self.stores is None or (self._positions and now - self._positions[-1][0] < 1.0):
+        if self._positions and now - self._positions[-1][0] < 1.0:
             return
         self._positions.append((now, dict(self.stores.positions())))
         while len(self._positions) > 1 and self._positions[1][0] <= now - UNNOTICED_S:
             self._positions.popleft()
 
     def _note_apart(self, event: PartitionEvent, now: float) -> None:
-        if self.stores is not None:
-            earlier: Vector = self._positions[0][1] if self._positions else {}
-            there = dict(self.stores.positions())
-            actors = self.stores.actors_of(frozenset(event.peers))
-            for peer in event.peers:
-                held = self.stores.held_by(peer)
-                here = {a: max(earlier.get(a, 0), held.get(a, 0)) for a in {*earlier, *held}}
-                self._apart.setdefault(peer, PartitionPositions(here, there, actors))
+        earlier: Vector = self._positions[0][1] if self._positions else {}
+        there = dict(self.stores.positions())
+        actors = self.stores.actors_of(frozenset(event.peers))
+        for peer in event.peers:
+            here = joined(dict(earlier), dict(self.stores.held_by(peer)))
+            self._apart.setdefault(peer, PartitionPositions(here, there, actors))
         self._interrupt(event, now)
 
     def _last_number(self) -> int:
@@ -300,7 +299,7 @@ class Partition(PublicApi):
         self._put_in(running)
         for report in running:
             for peer in report.pending:
-                done = self.stores is None or self.stores.caught_up(peer, report.began_at)
+                done = self.stores.caught_up(peer, report.began_at)
                 report.keys_not_looked_at = self._changed.dropped
                 if done and not self._changed:
                     report.on_caught_up(peer, now)
@@ -319,8 +318,6 @@ class Partition(PublicApi):
             for report in running:
                 if any(side.tells_of(found) for side in self._sides(report)):
                     report.on_diverged(found)
-        if self.stores is None:
-            return
         for store, key in self._changed.take(KEYS_PER_CHECK):
             seen = self.stores.highs(store, key)
             if seen is None:
@@ -340,7 +337,7 @@ class Partition(PublicApi):
             report.on_key(peer, place, sent=went, received=came)
             if not (went and came):
                 continue
-            if kind == "register" and self.stores is not None:
+            if kind == "register":
                 resolver, winner = self.stores.present(*place)
                 report.on_merged(Diverged(*place, resolver, OVERWRITTEN, winner, ()))
             else:

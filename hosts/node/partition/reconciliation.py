@@ -75,8 +75,7 @@ class Reconciliation:
         self.diverged_keys = 0
         self._took_s: float | None = None
         self._pending = set(self.peers)
-        names: tuple[str, ...] = ("keys_sent", "keys_received", "exchanges")
-        names += ("bytes_sent", "bytes_received")
+        names = ("keys_sent", "keys_received", "exchanges", "bytes_sent", "bytes_received")
         self._traffic: dict[str, dict[str, int]] = {
             peer: dict.fromkeys(names, 0) for peer in self.peers
         }

@@ -10,7 +10,8 @@ from typing import Any, cast
 
 from quorate.consistency.merkle import initiator
 from quorate.consistency.replica.definitions import Conflict
-from quorate.consistency.replica.states import RegisterEntry, RegisterState
+from quorate.consistency.replica.states import RegisterEntry, RegisterState, joined
+from quorate.consistency.store.key_versions import version_of
 from quorate.core.errors import UsageError
 from quorate.core.system.clock import Scheduler
 from quorate.core.values import codec
@@ -33,13 +34,14 @@ class PartitionStores:
         self._heads: dict[tuple[str, float], int] = {}
         self.partition = Partition(
             host.host_id,
+            self,
             read_links=self._read_links,
             clock=host.clock,
             scheduler=cast(Scheduler, host.loop),
             make_future=host.group.own_loop.create_future,
         )
         self.on_changed = self.partition.on_changed
-        self.partition.stores = stores.watcher = self
+        stores.watcher = self
 
     def _read_links(self) -> Links:
         me, configuration = self._host.host_id, self._host.configuration
@@ -131,10 +133,7 @@ class PartitionStores:
         report = stores.replica.progress.reports.get(peer)
         reported = {} if report is None else dict(report.vector)
         known = stores.replica.outgoing.peers.get(peer)
-        if known is not None:
-            for actor, seq in known.acked.items():
-                reported[actor] = max(seq, reported.get(actor, 0))
-        return reported
+        return reported if known is None else joined(reported, dict(known.acked))
 
     def actors_of(self, hosts: frozenset[str]) -> frozenset[int]:
         stores = self._stores
@@ -145,12 +144,7 @@ class PartitionStores:
     def highs(self, store: str, key: str) -> tuple[str, Mapping[int, int]] | None:
         stores = self._stores
         state = stores.replica.read(store, key) if stores.is_open else None
-        if state is None:
-            return None
-        if isinstance(state, RegisterState):
-            return "register", state.context
-        context = state.crdt.context
-        return state.kind, {actor: context.high(actor) for actor in context.actors()}
+        return None if state is None else (state.kind, version_of(state).context)
 
     def present(self, store: str, key: str) -> tuple[str, Version | None]:
         replica = self._stores.replica

@@ -36,6 +36,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.engine import Engine
 from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import resolve
 from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
@@ -144,7 +145,7 @@ class BackupHandler:
         await self._catch_up(float(args[1]))
         replica = self._stores.parts.replica
         flushed: asyncio.Future[None] = self._host.loop.create_future()
-        replica.flush(lambda _: None if flushed.done() else flushed.set_result(None))
+        replica.flush(lambda _: resolve(flushed))
         await flushed
 
     async def _catch_up(self, seconds: float) -> list[str]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -23,7 +24,7 @@ from quorate.core.storage.folder import DATA_FILE, remove_tree
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.rewrite import missing_bytes
 from quorate.core.storage.state_store import StateStore
-from quorate.core.system.tasks import shield
+from quorate.core.system.tasks import resolve, shield
 from quorate.hosts.node.datadir.folder import COPIES, STORES_FORMAT, DataFolder
 from quorate.hosts.node.stores.stores import Stores
 
@@ -117,7 +118,7 @@ class Copies:
         state = self._data.state
         copy = self._new(f"{name}-group", state.store, TABLES, STATE_FORMAT)
         begun = asyncio.get_running_loop().create_future()
-        state.copy_to(copy.file, _once(begun), _tell(copy, begun))
+        state.copy_to(copy.file, partial(resolve, begun), _tell(copy, begun))
         return await self._begun(copy, begun)
 
     async def stores(self, name: str) -> Copy:
@@ -132,7 +133,7 @@ class Copies:
                 tell(error)
                 return
             parts.folder.copy_to(copy.file, tell)
-            _once(begun)()
+            resolve(begun)
 
         parts.replica.flusher.at_once(flushed)
         return await self._begun(copy, begun)
@@ -161,10 +162,6 @@ class Copies:
                 f"a copy of the data in {path} needs {(missing >> 20) + 1} MiB more than are free: "
                 "free space on its file system; nothing was written"
             )
-
-
-def _once(begun: asyncio.Future[None]) -> Callable[[], None]:
-    return lambda: None if begun.done() else begun.set_result(None)
 
 
 def _tell(copy: Copy, begun: asyncio.Future[None]) -> Done:

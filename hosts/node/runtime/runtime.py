@@ -350,14 +350,15 @@ class Runtime(Hooks):
 
     def tell(self) -> PeerMetadata:
         """Return this host's handshake fields."""
-        member = about_membership(self.host_id, self.folder.journal)
-        features = {
+        return {
+            **self.bootstrap.about(),
+            **self.own_address.about(),
+            **about_membership(self.host_id, self.folder.journal),
             **self.group.versions.announcement(),
             **LISTENS,
             **self.relay.about(),
             **LANES,
         }
-        return {**self.bootstrap.about(), **self.own_address.about(), **member, **features}
 
     def _on_about(self, peer: str, about: PeerMetadata) -> None:
         self.peer_book.on_about(peer, about)

@@ -36,24 +36,15 @@ HOLDERS = "holders"
 class StoreHost(Protocol):
     """The parts of a host that stores and their backup copies use."""
 
-    @property
-    def host_id(self) -> str: ...
-    @property
-    def settings(self) -> Settings: ...
-    @property
-    def folder(self) -> DataFolder: ...
-    @property
-    def loop(self) -> Any: ...
-    @property
-    def clock(self) -> Clock: ...
-    @property
-    def group(self) -> Group: ...
-    @property
-    def mesh(self) -> Links: ...
-    @property
-    def driver(self) -> RaftDriver | None: ...
-    @property
-    def configuration(self) -> Configuration: ...
+    host_id: str
+    settings: Settings
+    folder: DataFolder
+    loop: Any
+    clock: Clock
+    group: Group
+    mesh: Links
+    driver: RaftDriver | None
+    configuration: Configuration
 
     def on_fatal(self, error: BaseException) -> None: ...
 

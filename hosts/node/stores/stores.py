@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
 
 from quorate.consistency.merkle.exchange import Exchange, Report
@@ -39,6 +40,7 @@ from quorate.core.group.signals import Signal
 from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
 from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import resolve
 from quorate.core.system.timeouts import time_limit
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
@@ -481,7 +483,7 @@ class Stores(StoreNotifier):
         if stores is None:
             return
         done = stores.plane.future()
-        stores.rebalancer.drain(lambda: None if done.done() else done.set_result(None))
+        stores.rebalancer.drain(partial(resolve, done))
         self._on_beat()
         try:
             async with time_limit(timeout_s):

@@ -64,6 +64,7 @@ class PartitionedHost:
         self.stores = Stores()
         self.partition = Partition(
             "a",
+            self.stores,
             read_links=lambda: Links(
                 {"b": True, "c": self.up}, {"b": True, "c": self.up}, tuple("abc")
             ),
@@ -71,7 +72,6 @@ class PartitionedHost:
             scheduler=cast(Scheduler, loop),
             make_future=loop.create_future,
         )
-        self.partition.stores = self.stores
         self.partition.start()
 
     def change(self, key: str, actor: int, kind: str = "register") -> Version:
