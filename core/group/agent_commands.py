@@ -273,11 +273,14 @@ class Bindings:
         """
         group = self._group
         until = group.clock.monotonic() + group.seconds(timeout)
-        scope, request_id, arguments = once or ("", None, None)
-        intent = arguments and [codec.canonical(codec.encode_value(part)) for part in arguments]
-        applied = await group.once.propose(
-            scope, command, size_bytes, timeout, request_id, intent=intent
-        )
+        if once is None:
+            applied = await group.propose(command, size_bytes, timeout)
+        else:
+            scope, request_id, arguments = once
+            intent = arguments and [codec.canonical(codec.encode_value(part)) for part in arguments]
+            applied = await group.once.propose(
+                scope, command, size_bytes, timeout, request_id, intent=intent
+            )
         if applied[0] > group.machine.applied_index:
             try:
                 await group.read_point("linearizable", max(0.0, until - group.clock.monotonic()))
