@@ -173,7 +173,7 @@ class Agents(PublicApi):
         self._reports = reports
         self._queue = partial(Queue[Any], context.group, jobs)
         self._statistics = statistics
-        self._proxies: dict[str, AgentProxy] = {}
+        self._proxies: dict[object, AgentProxy] = {}
         self._given_args = IgnoredArgsCheck(context.group.own_loop, self.get)
         self._history = AgentHistory(context.group)
 
@@ -225,11 +225,9 @@ class Agents(PublicApi):
         Raises:
             UnknownClass: No host of the cluster has registered the class.
         """
-        found = self._classes.given(text)
-        if found is not None:
+        if (found := self._classes.given(text)) is not None:
             return found.kind
-        known = self.classes()
-        if text not in known:
+        if text not in (known := self.classes()):
             raise UnknownClass(
                 f"no host of this cluster has registered the class {text!r} (registered: "
                 f"{', '.join(known) or 'none'}): start a host with --agents module:Class, or call "
@@ -613,10 +611,7 @@ class Agents(PublicApi):
         self._until(timeout)
         once = self._group.once
         request = once.name(request_id, retry)
-
-        def attempt(left_s: float) -> Awaitable[int]:
-            return self._stop_matching(text, reason, left_s, request)
-
+        attempt = partial(self._stop_matching, text, reason, request=request)
         return await once.again(attempt, timeout=timeout, request_id=request, retry=retry)
 
     async def _stop_matching(
@@ -841,8 +836,7 @@ class Agents(PublicApi):
             self._check_args(cls, name, start.get("args"))
             return proxy
         name = cls or name
-        found = self._proxies.get(name)
-        if found is None:
+        if (found := self._proxies.get(name)) is None:
             if isinstance(cls, type):
                 raise UsageError(
                     f'the name of the agent is missing: write agents.get({cls.__name__}, "name")'
@@ -870,13 +864,20 @@ class Agents(PublicApi):
             if not any(method.signature for method in methods.values()):
                 return self.get(name)
             return AgentProxy(self._calls, name, None, KnownClass(methods))
+        key = cls, name, id(methods)  # a kind may be registered again, with other methods
+        if not start and (proxy := self._proxies.get(key)) is not None:
+            return proxy
 
         async def starts(until: float) -> None:
             left_s = max(0.0, until - self._now())
             await self.start(cls, name, on_conflict="use_existing", timeout=left_s, **start)
 
         known = KnownClass(methods, starts, kind, partial(encode_start, kind, start))
-        return AgentProxy(self._calls, name, None, known)
+        proxy = AgentProxy(self._calls, name, None, known)
+        # Evicting typed proxies would cost more garbage collection than the cache saves.
+        if found and not start and len(self._proxies) < PROXIES_KEPT // 4:
+            self._proxies[key] = proxy
+        return proxy
 
     @property
     def runs(self) -> Runs:

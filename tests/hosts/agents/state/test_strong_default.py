@@ -240,6 +240,14 @@ async def test_an_idle_agent_does_not_keep_its_last_arguments():
         assert sys.getrefcount(data) == 2  # the variable and the argument of this call
 
 
+async def test_a_typed_proxy_is_reused_unless_it_has_start_options():
+    async with on_a_follower() as (_, home, _, _):
+        get = home.agents.get
+        with_hints = get(Tally, "two", hints={"host": home.id})
+        assert get(Tally, "two") is get(Tally, "two") is not with_hints
+        assert get(Tally, "two", hints={"host": "a"}) is not get(Tally, "two") is not get("two")
+
+
 async def test_a_proxy_is_freed_without_the_garbage_collector():
     async with on_a_follower() as (_, _, tally, _):
         proxy = tally.options()
