@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
 from contextvars import Context
 from copy import copy
 from dataclasses import dataclass
@@ -39,17 +38,16 @@ class CommitPhase(Enum):
     """Turns start behind it, and may add their writes."""
     SEALED = "sealed"
     """It is in flight, or about to be. No exclusive turn starts."""
-    COMMITTED = "committed"
-    FAILED = "failed"
+    DONE = "done"
+    """It has committed, or has failed with its `error`."""
 
 
-COLLECTING, SEALED, COMMITTED, FAILED = CommitPhase
+COLLECTING, SEALED, DONE = CommitPhase
 
 NEXT_PHASES: Final[dict[CommitPhase, tuple[CommitPhase, ...]]] = {
-    COLLECTING: (SEALED, FAILED),
-    SEALED: (COMMITTED, FAILED),
-    COMMITTED: (),
-    FAILED: (),
+    COLLECTING: (SEALED, DONE),
+    SEALED: (DONE,),
+    DONE: (),
 }
 
 
@@ -114,7 +112,7 @@ class CommitSharing:
 
         The turn's later messages wait for that commit, and the turn fails with it.
         """
-        commit = self._following or SharedCommit(self._owner, turn, None, 0, self._on_committed)
+        commit = self._following or SharedCommit(self._owner, turn, None, 0)
         if self.pending is None:
             self.pending = commit
         else:
@@ -160,7 +158,7 @@ class CommitSharing:
         if self.expects_more(turn):
             delay_s = STORED_DELAY_S
             callers = SHARED_WRITES_MAX
-        self.pending = SharedCommit(owner, turn, delay_s, callers, self._on_committed)
+        self.pending = SharedCommit(owner, turn, delay_s, callers)
         self.pending.absorb(turn)
         return True
 
@@ -182,7 +180,8 @@ class CommitSharing:
         self.flood = self.flood or FloodDetector()
         return self.flood.includes(self._owner, message, self._owner.host.now())
 
-    def _on_committed(self, asks: int, took_s: float) -> None:
+    def on_committed(self, asks: int, took_s: float) -> None:
+        """Size the next commit by the asks that the last one answered, and by its duration."""
         self.last_ended_at = self._owner.host.now()
         self._delay_s = min(took_s / 2, COMMIT_DELAY_MAX_S)
         self._callers = asks + len(self._owner.queue)
@@ -201,17 +200,11 @@ class SharedCommit:
     """
 
     def __init__(
-        self,
-        activation: CommitOwner,
-        first: Turn,
-        delay_s: float | None,
-        callers: int,
-        on_committed: Callable[[int, float], None],
+        self, activation: CommitOwner, first: Turn, delay_s: float | None, callers: int
     ) -> None:
         """Collect turns for `delay_s`, or until it has `callers` of them and the mailbox is empty.
 
-        Without a delay, it waits to be sealed. `on_committed` gets the number of asks that were
-        answered, and the commit's duration.
+        Without a delay, it waits to be sealed.
         """
         self.phase = COLLECTING
         # The events only wake the tasks that wait for a phase.
@@ -222,7 +215,6 @@ class SharedCommit:
         self._callers = callers
         self.is_for_stored = first.message.is_stored and not activation.cls.cls.share_commits
         """Whether only stored tells may see its writes, because they would all be repeated."""
-        self._on_committed = on_committed
         self.turn = Turn(activation, first.message, first.started_at, shared=False)
         """Stands for all the turns in the commit."""
         self.turn.advance(RETURNED)
@@ -299,15 +291,15 @@ class SharedCommit:
             self._end(as_agent_error(error))
         else:
             asks = sum(turn.message.kind == "ask" for turn in self.outcomes)
-            self._on_committed(asks, now() - began)
+            self._activation.sharing.on_committed(asks, now() - began)
             self._end(None)
 
     def _end(self, error: QuorateError | None) -> None:
         """Release the messages and the outcomes, or fail them if the commit has an error."""
-        if self.phase in (COMMITTED, FAILED):  # an aborted task may run on
+        if self.phase is DONE:  # an aborted task may run on
             return
         activation = self._activation
-        self._enter(COMMITTED if error is None else FAILED)
+        self._enter(DONE)
         if error is None:
             self.buffer.undo.clear()
         else:

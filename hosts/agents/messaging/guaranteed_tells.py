@@ -33,6 +33,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import references_in, size_of
 from quorate.core.machine.write_batch import AGENT_MESSAGES
+from quorate.core.structures.dicts import drop_oldest
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
@@ -395,8 +396,7 @@ class GuaranteedSender:
     def _reserve(self, line: str, size_bytes: int) -> bool:
         """Take room in a stored queue, or return False. It is scanned only when it may be full."""
         room_bytes, recount_at = self._room.pop(line, (UNCHECKED_BYTES, 0.0))
-        if len(self._room) >= LINES_KNOWN_MAX:
-            del self._room[next(iter(self._room))]
+        drop_oldest(self._room, LINES_KNOWN_MAX - 1)
         if room_bytes <= 0 and (now := self._group.clock.monotonic()) >= recount_at:
             room_bytes, recount_at = LINE_BYTES_MAX, now
             for row in self._group.machine.kv_rows(line, AGENT_MESSAGES, step=PAGE_ROWS):

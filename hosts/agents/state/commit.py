@@ -261,12 +261,10 @@ class Committer:
             done = await progress.bindings.commit(
                 holder.name, holder.epoch, writes, marks, timeout=left_s, uploads=buffer.uploads
             )
-        except QuorateError as error:
-            if error.outcome != "not_applied":
-                self._mark_unknown()
-            raise
-        except asyncio.CancelledError:
-            self._mark_unknown()
+        except (QuorateError, asyncio.CancelledError) as error:
+            if getattr(error, "outcome", "unknown") != "not_applied":
+                progress.on_outcome_unknown()
+                progress.usage.sizes.clear()
             raise
         finally:
             self.is_sending = False
@@ -274,10 +272,6 @@ class Committer:
             progress.on_redo_stored(redo.entries, redo.closed)
         progress.committed(done.index)
         return done
-
-    def _mark_unknown(self) -> None:
-        self._progress.on_outcome_unknown()
-        self._progress.usage.sizes.clear()
 
     # --- the local part ---------------------------------------------------------------------------
 

@@ -26,6 +26,7 @@ from quorate.consistency.store.context import StoreContext
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import NotCommitted, QuorateError, Timeout
 from quorate.core.group.rpc import Reply
+from quorate.core.structures.dicts import totals
 from quorate.core.system.tasks import resolve, start_task
 from quorate.core.values import codec
 from quorate.hosts.agents.state.keys import STORE
@@ -64,7 +65,7 @@ class RecoveryRpc:
         self._plane = plane
         self._waiting: dict[str, list[_PendingRequest]] = {}
         self._runners: dict[str, asyncio.Task[None]] = {}
-        self._counts = dict.fromkeys(("questions", "answers"), 0)
+        self._counts = dict.fromkeys(("recovery_questions", "recovery_answers"), 0)
         context.group.requests.handle(RECOVER, self._on_recover)
 
     # --- asking -----------------------------------------------------------------------------------
@@ -109,7 +110,7 @@ class RecoveryRpc:
         left_s = max(asked.until for asked in together) - context.group.clock.monotonic()
         if left_s <= 0:
             raise Timeout(f"host {peer!r} could not be asked before the deadline")
-        self._counts["questions"] += 1
+        self._counts["recovery_questions"] += 1
         scopes = [[asked.scope, asked.after] for asked in together]
         vector = flat(dict(plane.replica.applied))
         answer = await context.group.requests.ask(peer, RECOVER, [scopes, vector], left_s)
@@ -129,7 +130,7 @@ class RecoveryRpc:
     # --- answering --------------------------------------------------------------------------------
 
     def _on_recover(self, peer: str, args: list[Any], reply: Reply) -> None:
-        self._counts["answers"] += 1
+        self._counts["recovery_answers"] += 1
         try:
             scopes, known = args
             vector, left_bytes = vector_of(known), PAGE_BYTES_MAX
@@ -158,7 +159,7 @@ class RecoveryRpc:
         await asyncio.gather(*self._runners.values(), return_exceptions=True)
 
     def statistics(self) -> dict[str, object]:
-        return {f"recovery_{name}_total": count for name, count in self._counts.items()}
+        return totals(self._counts)
 
 
 def page(
