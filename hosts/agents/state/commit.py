@@ -39,6 +39,7 @@ from quorate.core.errors import (
 from quorate.core.group.agent_commands import CommitResult
 from quorate.core.machine.agents.agent_commands import Mark, Write
 from quorate.core.machine.write_batch import AGENT_MESSAGES, STEPS
+from quorate.core.structures.dicts import drop_oldest
 from quorate.hosts.agents.state import apply, deleted_values, quota
 from quorate.hosts.agents.state.apply import LocalPart
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
@@ -73,25 +74,22 @@ class Committer:
 
     def begin(self) -> TurnBuffer:
         """Create the buffer for a turn's first write."""
-        epoch = self._progress.holder.epoch
         limits = STRONG_LIMITS if self._progress.has_safe_defaults else OLD_STRONG_LIMITS
-        return TurnBuffer(self.commit, self._plane.keyring, epoch, self._dots, limits)
+        return TurnBuffer(
+            self.commit, self._plane.keyring, self._progress.holder.epoch, self._dots, limits
+        )
 
     def can_share(self, buffer: TurnBuffer, shared: TurnBuffer | None) -> bool:
         """Return whether a turn can join the writes in `shared`, or begin a shared commit.
 
         A turn that might be refused commits alone, so that the refusal fails no other turn.
         """
-        is_special = buffer.commits_alone or buffer.large or buffer.notes
+        if buffer.commits_alone or buffer.large or buffer.notes or buffer.uploads:
+            return False
         if buffer.drafts and not buffer.has_replayable_drafts:
             return False
         has_options = buffer.sessions or buffer.wait_for > 1 or (buffer.puts and not buffer.durable)
-        if (
-            is_special
-            or has_options
-            or buffer.uploads
-            or any(row[0] == STEPS for row in buffer.rows)
-        ):
+        if has_options or any(row[0] == STEPS for row in buffer.rows):
             return False
         if buffer.kept_receipt():  # the next turn may read it
             return False
@@ -309,7 +307,7 @@ class Committer:
         deleted_values.on_applied(progress, local.puts)
         if committed is not None:
             progress.on_redo_applied(local.mark, update.seq)
-            progress.trim_redo_seqs(2 * REDO_ENTRIES_MAX)
+            drop_oldest(progress.redo_seqs, 2 * REDO_ENTRIES_MAX)
         self.on_step("local")
         return update
 

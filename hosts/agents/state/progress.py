@@ -19,7 +19,6 @@ from quorate.consistency.store.tokens import Past
 from quorate.consistency.store.visible_state import View
 from quorate.core.errors import Unavailable
 from quorate.core.group.agent_commands import Bindings
-from quorate.core.structures.dicts import drop_oldest
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.activation_protocol import ActivationProtocol
 from quorate.hosts.agents.state import apply
@@ -107,7 +106,10 @@ class Progress:
     """The entries of the last redo record."""
     closed_redo: ClosedRedo = NO_CLOSED_REDO
     redo_seqs: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
-    """(epoch, number) of a turn -> this host's update that contained its local part."""
+    """(epoch, number) of a turn -> this host's update that contained its local part.
+
+    `commit.py` drops the oldest entries.
+    """
 
     # What the agent has written and seen
     last_actor: int = 0
@@ -307,10 +309,6 @@ class Progress:
     def on_redo_applied(self, mark: TurnMark, seq: int) -> None:
         """Record which local update contains the local part of a turn that has a redo entry."""
         self.redo_seqs[mark.place] = seq
-
-    def trim_redo_seqs(self, turns_max: int) -> None:
-        """Forget the local updates of all but the latest turns."""
-        drop_oldest(self.redo_seqs, turns_max)
 
     # --- what was written and seen ----------------------------------------------------------------
 
