@@ -123,7 +123,8 @@ class Committer:
 
     async def commit(self, buffer: TurnBuffer, until: float, marks: list[list[Any]]) -> None:
         """See `TurnBuffer.commit`."""
-        progress, plane = self._progress, self._plane
+        progress = self._progress
+        plane = self._plane
         plane.check()
         if progress.in_doubt:
             if progress.holder.degraded:
@@ -224,7 +225,8 @@ class Committer:
     async def _commit_strong(
         self, buffer: TurnBuffer, local: LocalPart | None, marks: Sequence[Mark], until: float
     ) -> CommitResult:
-        progress, plane = self._progress, self._plane
+        progress = self._progress
+        plane = self._plane
         holder, name = progress.holder, progress.keyspace.name
         if holder.degraded or plane.context.cut_off():
             raise NoQuorum(
@@ -357,7 +359,8 @@ class Committer:
         replicas: tuple[str, ...],
     ) -> None:
         """Tell the turn's sessions and its receipt what was committed."""
-        plane, receipt = self._plane, buffer.kept_receipt()
+        plane = self._plane
+        receipt = buffer.kept_receipt()
         if receipt is None and not buffer.sessions:
             return
         index = stamp = 0
@@ -380,7 +383,8 @@ class Committer:
         receipt.replicas = replicas
         receipt.past = Past(vector, index, stamp)
         if committed is not None:
-            receipt.term, receipt.index = committed.term, index
+            receipt.term = committed.term
+            receipt.index = index
         if update is not None:
             receipt.turn = self._progress.mark.number
         elif committed is not None:
