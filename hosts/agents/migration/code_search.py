@@ -1,6 +1,6 @@
 """Finds a host for work that its agent's host lacks the code for, as during a rolling deploy.
 
-The agent's host asks the connected hosts what they have registered. Their rows would not do: a
+The agent's host asks the other hosts what they have registered. Their rows would not do: a
 replica that has just started sends calls before it has a lease, and so before it has a row.
 
 Invariants: while a live host has its code, a message is not overtaken by its sender's later ones.
@@ -127,7 +127,7 @@ class CodeSearch:
         name = activation.name
         kind = activation.record.kind
         question = [name, kind, need, self._offered.get(name, need)]
-        hosts = list(filter(self.context.is_up, self._group.versions.peers()))
+        hosts = list(self._group.versions.peers())
         answers: list[Any] = await asyncio.gather(
             *(self._group.requests.ask(host, HAS_CODE, question, ANSWER_S) for host in hosts),
             return_exceptions=True,
@@ -139,7 +139,7 @@ class CodeSearch:
                 is_offered |= answer[0]
                 if all(answer):
                     unsuitable.discard(host)
-            # The host is slow. Its row names methods, but no parameters.
+            # The host is slow, or its link is down. Its row names methods, but no parameters.
             elif isinstance(answer, Unavailable):
                 row = self.parts.hosts.get(host)
                 is_offered |= row is not None and row.offers(kind, need)
