@@ -9,7 +9,6 @@ before the application's next deadline, and simulates from there until the clust
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Iterator, Mapping
 from heapq import heappush
 from types import FrameType
@@ -17,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.chaos.virtual.processes import PRODUCT_MODULES
 from quorate.chaos.virtual.time import APPLICATION_CLOCKS, SkipEffect
+from quorate.core.calls.retry import Backoff
 from quorate.hosts.runs.schedules import DUE
 from quorate.hosts.testing.cluster_programs import LOOP_MODULES
 
@@ -38,9 +38,18 @@ _CLEANUPS: Final = (
     "Worker.",
 )
 """Periodic work that happens once after each jump."""
-_WAITS: Final = re.compile(
-    r"quorate\.(core\.(retry|background_calls|group\.(barriers|claims))|hosts\.(ai|user_code"
-    r"|agents\.(health|messaging|runs)|queues\.handler_runner|topics\.members))"
+APPLICATION_WAITS: Final = (
+    "quorate.core.calls.background_calls",
+    "quorate.core.calls.retry",
+    "quorate.core.coordination.barriers",
+    "quorate.core.coordination.claims",
+    "quorate.hosts.agents.health",
+    "quorate.hosts.agents.messaging",
+    "quorate.hosts.ai",
+    "quorate.hosts.queues.handler_runner",
+    "quorate.hosts.runs",
+    "quorate.hosts.topics.members",
+    "quorate.hosts.user_code",
 )
 """The modules whose sleeps and timeouts are those of the application, such as a retry's delay."""
 Takes = dict[object, int]
@@ -52,11 +61,14 @@ def skip_of(frame: FrameType) -> SkipEffect:
     is_sleep = False
     while (module := frame.f_globals.get("__name__", "")).startswith(LOOP_MODULES) and frame.f_back:
         frame, is_sleep = frame.f_back, is_sleep or module.startswith("asyncio.")
+    if frame.f_code is Backoff.__aexit__.__code__ and frame.f_back:  # it sleeps for its caller
+        frame = frame.f_back
+        module = frame.f_globals.get("__name__", "")
     if not module.startswith(PRODUCT_MODULES):
         return SkipEffect.STOPS
     if (function := frame.f_code.co_qualname).startswith(_CLEANUPS):
         return SkipEffect.HASTENS
-    is_awaited = (is_sleep and _WAITS.match(module)) or module in APPLICATION_CLOCKS
+    is_awaited = (is_sleep and module.startswith(APPLICATION_WAITS)) or module in APPLICATION_CLOCKS
     return (
         SkipEffect.STOPS
         if is_awaited and not function.startswith("TimeKeeper.")

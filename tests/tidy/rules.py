@@ -99,7 +99,7 @@ def _our_imports(source: Source) -> Iterator[tuple[int, list[str]]]:
 # --- purity: decision logic does no I/O -----------------------------------------------------------
 
 IMPURE = {
-    "asyncio": "return the effect and let the shell do it; plan calls on core.clock.Scheduler",
+    "asyncio": "return the effect and let the shell do it; plan calls on core.system.clock.Scheduler",
     "socket": "return the message; core/wire sends it",
     "ssl": "core/wire owns it",
     "select": "core/wire owns it",
@@ -108,7 +108,7 @@ IMPURE = {
     "concurrent": "one thread owns the host; core/storage has the only other one",
     "multiprocessing": "processes are started by chaos/demo and tests/live only",
     "subprocess": "processes are started by chaos/demo and tests/live only",
-    "time": "take a core.clock.Clock",
+    "time": "take a core.system.clock.Clock",
     "random": "take a random.Random that was seeded outside",
     "secrets": "take the bytes as an argument",
     "uuid": "take the id as an argument",

@@ -36,8 +36,6 @@ class Writes(Protocol):
 class PendingCommit(Protocol):
     """A commit of several turns: see `activation/shared_commit.py`."""
 
-    sealed: asyncio.Event
-    """Setting it starts the commit, which then takes no more writes."""
     ended: asyncio.Event
     error: QuorateError | None
     """Set if the commit has failed. What waited for it must then not be sent."""

@@ -3,13 +3,15 @@
 import asyncio
 import random
 import time
+from importlib.util import find_spec
 
 import pytest
 
 import quorate
 from quorate.chaos.virtual import time_skip
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.chaos.virtual.time import EventQueue
+from quorate.chaos.virtual.time import APPLICATION_CLOCKS, EventQueue
+from quorate.chaos.virtual.time_skip import APPLICATION_WAITS
 from tests.hosts.runs.hosts import pause
 
 pytestmark = pytest.mark.runner(run=run)
@@ -373,3 +375,8 @@ def test_a_skip_suspends_the_faults_and_the_time_limit(quorate_cluster):
 async def test_an_invalid_duration_is_refused(quorate_cluster, seconds):
     with pytest.raises(quorate.UsageError, match="number of seconds"):
         await quorate_cluster.skip(seconds)
+
+
+def test_the_modules_that_a_skip_knows_by_name_exist():
+    names = (*APPLICATION_WAITS, *APPLICATION_CLOCKS)
+    assert [name for name in names if find_spec(name) is None] == []
