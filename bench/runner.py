@@ -30,7 +30,7 @@ from quorate.bench.results_file import SCHEMA
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS
 from quorate.bench.systems.agent_system import AgentSystem
 from quorate.bench.systems.base import Missing, System
-from quorate.bench.systems.delays import DelayedLinks
+from quorate.bench.systems.proxied_links import ProxiedLinks
 
 QUESTION_WITHIN_S = 3600.0
 SEED = 20
@@ -127,7 +127,7 @@ def _possible(
         questions = [question for question in questions if question != "realistic"]
     try:
         if "overload" in questions:
-            DelayedLinks.check()
+            ProxiedLinks.check()
     except Missing as missing:
         result["results"]["overload"] = {"missing": str(missing), "rows": []}
         echo(f"overload is skipped: {missing}")

@@ -11,8 +11,8 @@ from typing import Any, ClassVar
 from quorate.bench.cases.context import Context
 from quorate.bench.load.closed_loop import Load
 from quorate.bench.report.lookup import divided
-from quorate.bench.systems.delays import DelayedLinks
 from quorate.bench.systems.processes import load_timeout_s
+from quorate.bench.systems.proxied_links import ProxiedLinks
 from quorate.bench.systems.quorate_stores import ProbeGroup
 from quorate.chaos.live.cluster.links import Condition
 
@@ -29,7 +29,7 @@ class OverloadGroup(ProbeGroup):
     command_set: ClassVar[str] = "overload:OverloadCommands"
 
     def __init__(self) -> None:
-        super().__init__(links=DelayedLinks)
+        super().__init__(links=ProxiedLinks)
 
 
 async def ask(context: Context) -> None:

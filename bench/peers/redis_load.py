@@ -100,15 +100,6 @@ def operation(
     """Return the operation of the load, which cycles through all keys and connections."""
     keys = [b"bench/%06d" % n for n in range(command["keys"])]
     count, over = len(keys), len(connections)
-    if command["op"] == "get":
-
-        async def get(n: int) -> object:
-            found = await connections[n % over].send(b"GET", keys[n % count])
-            if found is None:
-                raise LookupError("no such key")
-            return found
-
-        return get
     value = os.urandom(command["value_bytes"])
     if command["op"] == "publish":
         return lambda n: connections[n % over].send(b"XADD", b"topic", *KEPT, b"*", b"v", value)

@@ -27,7 +27,7 @@ class Missing(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """One load. `op` is "put" or a linearizable "get". Redis also has "publish" and "job"."""
+    """One load. `op` is "put", quorate's linearizable "get", or Redis's "publish" or "job"."""
 
     op: Literal["put", "get", "publish", "job"]
     in_flight: int
@@ -54,7 +54,7 @@ class System(Processes):
     only_for: ClassVar[tuple[str, ...]] = ()
     """If the system has no keys, the benchmarks that it takes part in."""
     marks: ClassVar[dict[str, str]] = {}
-    """Labels for the "put" and "get" results whose guarantee is weaker than elsewhere."""
+    """Labels for the results whose guarantee is weaker than elsewhere."""
 
     @classmethod
     @abstractmethod

@@ -11,7 +11,7 @@ from importlib.metadata import version
 from typing import Any
 
 from quorate.bench.load.closed_loop import Load
-from quorate.bench.peers.http_load import CONNECTIONS_MAX
+from quorate.bench.peers.etcd_http_load import CONNECTIONS_MAX
 from quorate.bench.systems.base import Missing, Work
 from quorate.bench.systems.etcd import Etcd, etcd_version
 from quorate.bench.systems.processes import run_load
@@ -34,12 +34,12 @@ class EtcdPython(Etcd):
             "version": etcd_version(),
             "hosts": "as etcd",
             "load": f"from outside: one Python process, aiohttp {version('aiohttp')}, etcd's JSON "
-            f"gateway /v3/kv/put and /v3/kv/range, connections kept alive, one for each in flight, "
+            f"gateway /v3/kv/put, connections kept alive, one for each in flight, "
             f"{CONNECTIONS_MAX} at most",
         }
 
     async def start_client(self) -> None:
-        await self._start_client("http_load")
+        await self._start_client("etcd_http_load")
 
     async def _leaders(self) -> list[str]:
         found: list[str] = []

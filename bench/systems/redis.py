@@ -28,7 +28,7 @@ class Redis(System):
     name = "redis"
     durable = "synced to the primary's disk; replicated afterwards, lost by a failover before that"
     synced = True
-    marks: ClassVar[dict[str, str]] = {"put": "asynchronous", "get": "primary's memory"}
+    marks: ClassVar[dict[str, str]] = {"put": "asynchronous"}
     replicas_waited: ClassVar[int] = 0
 
     @classmethod
@@ -108,7 +108,7 @@ class RedisWait(Redis):
         "synced to the primary's disk and in the memory of one replica (WAIT 1): still no quorum, "
         "a failover to the other replica loses it"
     )
-    marks: ClassVar[dict[str, str]] = {"put": "one replica's memory", "get": "primary's memory"}
+    marks: ClassVar[dict[str, str]] = {"put": "one replica's memory"}
     replicas_waited = 1
 
 

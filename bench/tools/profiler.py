@@ -1,4 +1,4 @@
-"""Samples hosts under load with py-spy, for `profile`, `store_profile` and `agent_profile`.
+"""Samples hosts under load with py-spy, for `profile` and `store_profile`.
 
 A function's share of the active samples, multiplied by the process's CPU time, gives its
 microseconds per operation. `py-spy` must be on PATH or next to this Python.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import io
 import json
 import os
 import pkgutil
@@ -24,7 +25,7 @@ from quorate.bench.plan import FULL, QUICK
 from quorate.bench.runner import run
 from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_list
 from quorate.bench.systems.base import Missing
-from quorate.bench.systems.delays import DelayedLinks
+from quorate.bench.systems.proxied_links import ProxiedLinks
 from quorate.bench.systems.quorate_kv import QuorateGroup
 from tests.bench.support import lines_of, result
 
@@ -95,15 +96,16 @@ def test_a_disk_that_is_full_keeps_the_old_file_and_leaves_no_half_one(
     results_file.write(path, result())
     before = path.read_bytes()
 
-    def full(half: Path, mode: str) -> None:
-        half.touch()
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+    class FullFile(io.FileIO):
+        def write(self, data):
+            super().write(data[: len(data) // 2])
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     with (
         monkeypatch.context() as patch,
         pytest.raises(results_file.NotWritten, match="No space left"),
     ):
-        patch.setattr(Path, "open", full)
+        patch.setattr(Path, "open", lambda half, mode: FullFile(half, mode))
         results_file.write(path, result(1))
     assert path.read_bytes() == before
     assert [file.name for file in tmp_path.iterdir()] == ["result.json"]
@@ -214,7 +216,7 @@ def test_without_a_toxiproxy_the_run_goes_on_and_says_how_to_get_it(
 ) -> None:
     monkeypatch.setenv("TOXIPROXY_SERVER", str(tmp_path / "none"))
     with pytest.raises(Missing, match="install-toxiproxy"):
-        DelayedLinks.check()
+        ProxiedLinks.check()
     said: list[str] = []
     plan = QUICK.changed(seconds=0.01, repetitions=None)
     result = asyncio.run(

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from quorate.bench.peers import http_load
+from quorate.bench.peers import etcd_http_load
 
 pytestmark = [pytest.mark.processes, pytest.mark.runner(run=asyncio.run)]
 
@@ -65,9 +65,9 @@ async def serving(fake: FakeServer) -> AsyncGenerator[FakeServer]:
 
 
 async def test_a_load_keeps_its_connections_and_writes_every_key() -> None:
-    async with serving(FakeServer()) as fake, http_load.session(4) as http:
+    async with serving(FakeServer()) as fake, etcd_http_load.session(4) as http:
         order = {**ORDER, "urls": [fake.url]}
-        put = http_load.operation({**order, "op": "put"}, http)
+        put = etcd_http_load.operation({**order, "op": "put"}, http)
         await asyncio.gather(*map(put, range(32)))
         assert len(fake.data) == 8
         assert fake.connections <= 4
@@ -77,7 +77,7 @@ async def test_a_load_keeps_its_connections_and_writes_every_key() -> None:
 async def test_a_refusal_raises_with_the_servers_message() -> None:
     async with serving(FakeServer(refuses=True)) as fake:
         order = {**ORDER, "op": "put", "urls": [fake.url]}
-        done = await http_load.load(order)
+        done = await etcd_http_load.load(order)
         assert done["ops"] == 0
         assert "503" in done["error"]
         assert "no quorum" in done["error"]
@@ -86,4 +86,4 @@ async def test_a_refusal_raises_with_the_servers_message() -> None:
 async def test_a_post_answers_its_json() -> None:
     async with serving(FakeServer()) as fake:
         order: dict[str, Any] = {"url": fake.url, "path": "/v3/maintenance/status", "body": {}}
-        assert (await http_load.post(order))["leader"] == "7"
+        assert (await etcd_http_load.post(order))["leader"] == "7"

@@ -99,7 +99,7 @@ def _our_imports(source: Source) -> Iterator[tuple[int, list[str]]]:
 # --- purity: decision logic does no I/O -----------------------------------------------------------
 
 IMPURE = {
-    "asyncio": "return the effect and let the shell do it; plan calls on core.system.clock.Scheduler",
+    "asyncio": "return the effect and let the shell do it; plan calls on the Scheduler",
     "socket": "return the message; core/wire sends it",
     "ssl": "core/wire owns it",
     "select": "core/wire owns it",

@@ -75,7 +75,11 @@ HONEST: list[tuple[Rule, str, str]] = [
     (rules.layers, "core/raft/journal.py", "from quorate.core.values import codec"),
     (rules.layers, "chaos/virtual/world.py", "from quorate.core.raft import driver"),
     (rules.layers, "bench/load/closed_loop.py", "import quorate"),
-    (rules.layers, "bench/systems/delays.py", "from quorate.chaos.live.toxiproxy.api import Toxic"),
+    (
+        rules.layers,
+        "bench/systems/links.py",
+        "from quorate.chaos.live.toxiproxy.api import Toxic",
+    ),
     (
         rules.layers,
         "chaos/live/toxiproxy/api.py",

@@ -23,7 +23,6 @@ const subBits = 7
 type command struct {
 	ID         int      `json:"id"`
 	Do         string   `json:"do"`
-	Op         string   `json:"op"`
 	Endpoints  []string `json:"endpoints"`
 	InFlight   int      `json:"in_flight"`
 	WarmupS    float64  `json:"warmup_s"`
@@ -118,12 +117,7 @@ func run(o command) (any, error) {
 			for n := worker; started.Before(end); n += o.InFlight {
 				key := fmt.Sprintf("bench/%06d", n%o.Keys)
 				ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-				var err error
-				if o.Op == "put" {
-					_, err = client.Put(ctx, key, text)
-				} else {
-					_, err = client.Get(ctx, key) // linearizable is the default
-				}
+				_, err := client.Put(ctx, key, text)
 				cancel()
 				now := time.Now()
 				if err != nil {

@@ -1,7 +1,7 @@
 """Agent state is strong unless the program says otherwise, and allows as much as eventual state."""
 
 import asyncio
-import sys
+import gc
 import weakref
 from contextlib import asynccontextmanager, suppress
 
@@ -236,8 +236,7 @@ async def test_an_idle_agent_does_not_keep_its_last_arguments():
     async with on_a_follower() as (_, _, tally, _):
         await tally.note([1, 2, 3])
         await pause(0.1)
-        data = noted.pop()
-        assert sys.getrefcount(data) == 2  # the variable and the argument of this call
+        assert gc.get_referrers(noted[-1]) == [noted]
 
 
 async def test_a_typed_proxy_is_reused_unless_it_has_start_options():

@@ -1,8 +1,6 @@
-"""Adds latency or a bandwidth limit between hosts, with one Toxiproxy proxy per direction.
+"""Routes the links between hosts through Toxiproxy, so that a benchmark can limit their bandwidth.
 
-A host sends only on connections that it dialled, so each proxy delays one direction and a round
-trip takes twice the delay. A delay of 0 shows the overhead of the proxies. This module starts and
-stops its own Toxiproxy server, but never builds it.
+This module starts and stops its own Toxiproxy server, but never builds it.
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from quorate.core.wire.port_allocator import free_ports
 HOW_TO_GET_IT = f"no {BINARY} was found: `quorate chaos install-toxiproxy` builds it"
 
 
-class DelayedLinks(ProxyLinks):
+class ProxiedLinks(ProxyLinks):
     """Links through a Toxiproxy server that runs while they are open."""
 
     def __init__(self, addresses: Mapping[str, str]) -> None:

@@ -3,7 +3,7 @@
 Any status other than 200 is an error. Each request in flight has its own HTTP/1.1 connection, up to
 `CONNECTIONS_MAX`. Latency includes the wait for a connection.
 
-Run by the harness: `python -m quorate.bench.peers.http_load`.
+Run by the harness: `python -m quorate.bench.peers.etcd_http_load`.
 """
 
 from __future__ import annotations
