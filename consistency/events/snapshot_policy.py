@@ -52,8 +52,8 @@ def to_row(snapshot: Snapshot) -> list[Any]:
 def from_row(row: Any) -> Snapshot | None:
     """Parse a snapshot from a stored row, or return None."""
     try:
-        form, flat, (stamp, strand, number), state = row
-        version = from_flat(flat)
+        form, numbers, (stamp, strand, number), state = row
+        version = from_flat(numbers)
         good = form == FORMAT and isinstance(state, bytes) and isinstance(stamp, int)
         if not good or version.get(strand) != number:
             return None

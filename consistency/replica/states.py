@@ -266,6 +266,8 @@ def flat(vector: Mapping[K, int]) -> list[K | int]:
 
 def from_flat(parts: Sequence[Any]) -> dict[Any, int]:
     """Reverse `flat`. An odd length raises `ValueError`."""
+    if len(parts) == 2:  # most keys have one writer
+        return {parts[0]: parts[1]}
     return dict(zip(parts[::2], parts[1::2], strict=True))
 
 
@@ -347,13 +349,7 @@ def state_on_disk(wire: Any) -> KeyState:
         return state_of(wire)
     _, rows, context = wire
     entries = [
-        RegisterEntry(actor, seq, stamp, value, None if deps is None else _pairs(deps))
+        RegisterEntry(actor, seq, stamp, value, None if deps is None else from_flat(deps))
         for actor, seq, stamp, value, deps in rows
     ]
-    return RegisterState(entries, _pairs(context))
-
-
-def _pairs(flat: list[int]) -> Vector:
-    if len(flat) == 2:
-        return {flat[0]: flat[1]}
-    return dict(zip(flat[::2], flat[1::2], strict=True))
+    return RegisterState(entries, from_flat(context))

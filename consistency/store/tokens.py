@@ -109,8 +109,8 @@ def _past(body: bytes) -> Past:
         raise ForgedToken(f"the session token cannot be read: {error}") from error
     if type(parts) is not list or len(cast("list[Any]", parts)) != 3:
         raise ForgedToken("the session token has invalid contents")
-    index, stamp, flat = cast("list[Any]", parts)
-    numbers = cast("list[int]", flat) if type(flat) is list else [-1]
+    index, stamp, vector = cast("list[Any]", parts)
+    numbers = cast("list[int]", vector) if type(vector) is list else [-1]
     if (
         len(numbers) % 2
         or len(numbers) > 2 * ACTORS_MAX

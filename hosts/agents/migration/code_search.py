@@ -127,7 +127,11 @@ class CodeSearch:
         name = activation.name
         kind = activation.record.kind
         question = [name, kind, need, self._offered.get(name, need)]
-        hosts = list(self._group.versions.peers())
+        # A row names methods and versions, but no parameters.
+        is_in_rows = need.method not in activation.cls.methods or need.version
+        hosts = [
+            host for host in self._group.versions.peers() if is_in_rows or self.context.is_up(host)
+        ]
         answers: list[Any] = await asyncio.gather(
             *(self._group.requests.ask(host, HAS_CODE, question, ANSWER_S) for host in hosts),
             return_exceptions=True,
@@ -139,11 +143,10 @@ class CodeSearch:
                 is_offered |= answer[0]
                 if all(answer):
                     unsuitable.discard(host)
-            # The host is slow, or its link is down. Its row names methods, but no parameters.
-            elif isinstance(answer, Unavailable):
+            elif isinstance(answer, Unavailable):  # the host is slow, or its link is down
                 row = self.parts.hosts.get(host)
                 is_offered |= row is not None and row.offers(kind, need)
-        if not is_offered and need.method in activation.cls.methods and not need.version:
+        if not (is_offered or is_in_rows):
             if len(self._unoffered) >= UNOFFERED_NEEDS_MAX:
                 self._unoffered.clear()
             self._unoffered[kind, need] = self.parts.hosts.changes

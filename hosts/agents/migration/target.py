@@ -121,7 +121,8 @@ class MigrationTarget:
     async def dismiss_senders(self) -> None:
         """Wait until the other hosts send nothing more here, and have the answers to their asks.
 
-        An ask that is unanswered when the links close would have an unknown outcome.
+        An ask that is unanswered when the links close would have an unknown outcome. A host of
+        0.4.0 confirms without holding its messages.
         """
         context = self.context
         args = [ALL_AGENTS, context.group.machine.revision]

@@ -302,8 +302,8 @@ class TurnBuffer:
         receipt.asked = self.asked
         return receipt
 
-    def kept_receipt(self) -> TurnReceipt | None:
-        """After the last write, return the receipt if the agent can still read it.
+    def release_receipt(self) -> TurnReceipt | None:
+        """After the last write, let go of the receipt, and return it if the agent has kept it.
 
         A receipt that is freed late costs only a commit of the turn's own.
         """

@@ -91,7 +91,7 @@ class Committer:
         has_options = buffer.sessions or buffer.wait_for > 1 or (buffer.puts and not buffer.durable)
         if has_options or any(row[0] == STEPS for row in buffer.rows):
             return False
-        if buffer.kept_receipt():  # the next turn may read it
+        if buffer.release_receipt():  # the next turn may read it
             return False
         is_strong, usage = buffer.has_strong, self._progress.usage
         if not (is_strong or buffer.puts):
@@ -360,7 +360,7 @@ class Committer:
     ) -> None:
         """Tell the turn's sessions and its receipt what was committed."""
         plane = self._plane
-        receipt = buffer.kept_receipt()
+        receipt = buffer.release_receipt()
         if receipt is None and not buffer.sessions:
             return
         index = stamp = 0

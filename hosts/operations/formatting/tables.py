@@ -118,6 +118,7 @@ def more(after: str | None) -> str:
 
 
 def more_with(after: str | None, options: str = "--after") -> str:
+    """Like `more`, in the wording that the lists of jobs, runs and topics print."""
     return f"\nmore with {options} {word(after)}" if after else ""
 
 

@@ -168,7 +168,9 @@ def test_a_narrow_link_is_not_flooded(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("scenario", "seed"), [(7500184, 7500184), (7600016, 9)], ids=["one caller", "mixed sizes"]
+    ("scenario", "seed"),
+    [(7500184, 7500184), (7600016, 2), (7600016, 9)],
+    ids=["one caller", "mixed sizes", "recovered"],
 )
 def test_a_line_of_writes_recovers_with_time_to_spare(scenario: int, seed: int) -> None:
     report = TASK.run(dataclasses.replace(TASK.options(scenario), seed=seed))

@@ -136,11 +136,11 @@ async def test_only_a_receipt_that_is_referred_to_counts_as_kept(harness: StateC
     agent = await harness.agent()
     async with agent.turn() as turn:
         await agent.state.put("k", 1)
-        assert turn.buffer.kept_receipt() is None
+        assert turn.buffer.release_receipt() is None
     async with agent.turn() as turn:
         receipts = [await agent.state.put("k", 2), await agent.state.put("j", 2)]
         assert receipts[0] is receipts[1]
-    assert turn.buffer.kept_receipt() is receipts[0]
+    assert turn.buffer.release_receipt() is receipts[0]
 
 
 async def test_the_level_comes_from_the_call_the_caller_or_the_class(harness: StateCluster) -> None:

@@ -319,6 +319,19 @@ async def test_a_paused_host_hardly_delays_a_mistake_and_keeps_its_offer():
         assert await added == "new"
 
 
+async def test_a_disconnected_host_offers_its_methods_but_no_unknown_arguments():
+    async with half_deployed() as (cluster, _):
+        stock = cluster.hosts["b"].agents.get("stock").options(timeout=30)
+        await stock.notes()
+        cluster.world.machines["a"].pause()
+        while cluster.hosts["c"].runtime.agents.parts.migration.context.is_up("a"):
+            await pause(0.01)
+        added = cluster.hosts["c"].agents.get("stock").options(timeout=30).ask.added()
+        await pause(0.01)
+        cluster.world.machines["a"].resume()
+        assert await added == "new"
+
+
 async def keeps_order(*, is_pinned, is_stored):
     async with half_deployed(is_pinned=is_pinned) as (cluster, a):
         stock = proxy(a.agents, timeout=60)
