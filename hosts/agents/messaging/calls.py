@@ -47,7 +47,7 @@ from quorate.hosts.agents.messaging.routing import MessageRouter
 from quorate.hosts.agents.messaging.streams import StreamAsk
 from quorate.hosts.agents.model import envelope as wire
 from quorate.hosts.agents.model.lifecycle import BINDING
-from quorate.hosts.agents.model.message import HELD, TELL_KEPT_S, Sender
+from quorate.hosts.agents.model.message import HELD, PATIENT, TELL_KEPT_S, Sender
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.deduplication import ReleaseAt, on_release, release_name
 
@@ -179,6 +179,8 @@ class Calls:
         """Return the error for an ask whose method has stopped answering, if it must get one."""
         destination = message.target, message.method
         if destination not in self.breakers.failing or deadline_of(message) == math.inf:
+            return None
+        if PATIENT in (message.options or ()):  # a refusal would fail a run for others' timeouts
             return None
         method = self.method_of(*destination)
         if method is not None and method.shared:  # its calls do not queue, and may be long polls
