@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from quorate.core.calls.background_calls import BackgroundWork, call_context, resend
 from quorate.core.calls.retry import OutcomeTracker
@@ -21,6 +21,8 @@ from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, idem
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.calls import Calls
 
+WAIT_MIN_S: Final = 0.001
+"""A timeout must be positive."""
 StartChild = Callable[[str, float, str, int, bool], Awaitable[str]]
 """Takes a run's given ID, delay, key and key limit, and whether it is independent. Returns its ID,
 or "" if the calling run does not record this start."""
@@ -84,14 +86,15 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
     # --- single result ----------------------------------------------------------------------------
 
     def __await__(self) -> Generator[Any, Any, Any]:
+        options = self._to.options
+        deadline = deadline_in(options) if options else None
         if self._started is None:
             try:
                 return (yield from self._ask(self._begin()).__await__())
             except RunStarted as started:
                 self._started = started.with_traceback(None)
-        return (
-            yield from self._to.calls.runs.answer_of(self._started, self._to.options).__await__()
-        )
+        options = with_time_left(options, deadline)
+        return (yield from self._to.calls.runs.answer_of(self._started, options).__await__())
 
     def _ask(self, args: Args) -> Awaitable[Any]:
         options = self._to.options
@@ -215,6 +218,19 @@ class Invocation(Coroutine[Any, Any, Any], AsyncIterator[Any]):
             warnings.warn(text, RuntimeWarning, stacklevel=2, source=self)
         elif isinstance(self._running, Stream):
             self._running.drop()
+
+
+def deadline_in(options: dict[str, Any]) -> float | None:
+    """Return the event loop's time at which a call that begins now times out, if it says so."""
+    timeout = options.get("timeout")
+    return timeout and asyncio.get_running_loop().time() + timeout
+
+
+def with_time_left(options: dict[str, Any] | None, deadline: float | None) -> dict[str, Any] | None:
+    """Return the options of the wait for a run, whose start has used some of the call's time."""
+    if not (options and deadline):
+        return options
+    return {**options, "timeout": max(WAIT_MIN_S, deadline - asyncio.get_running_loop().time())}
 
 
 async def wait_for_run(

@@ -12,7 +12,7 @@ from quorate.core.calls.background_calls import call_context
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.group.fingerprints import current_attempt
 from quorate.core.values.typed.results import ANSWER
-from quorate.hosts.agents.messaging.invocation import Invocation, To
+from quorate.hosts.agents.messaging.invocation import Invocation, To, deadline_in, with_time_left
 from quorate.hosts.agents.messaging.options import RESEND_REFUSALS, with_options
 from quorate.hosts.agents.messaging.proxy_types import KnownClass
 from quorate.hosts.agents.model.durable import PROXY_METHOD, manner_of
@@ -176,13 +176,14 @@ class AgentProxy(_Names):
                 return await interceptor.ChildCall(to, args, kwargs, known, detached=False)
             if call_context.get() or current_attempt.get():
                 return await Invocation(to, args, kwargs)
+            deadline = deadline_in(options) if options else None
             message = calls.ask(name, method, args, kwargs, options)
             future = message.future
             assert future is not None
             try:
                 return await future
             except RunStarted as started:
-                return await calls.runs.answer_of(started, options)
+                return await calls.runs.answer_of(started, with_time_left(options, deadline))
             except asyncio.CancelledError:
                 await message.give_up()
                 raise

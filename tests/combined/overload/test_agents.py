@@ -244,3 +244,35 @@ async def test_the_limit_on_large_calls_ends_although_another_call_stays_open(ag
     outcomes = await at_once(lambda: agent.quick(bytes(2000)), 100)
     await poll
     assert counted(outcomes) == {"ok": 100}
+
+
+class Shop(quorate.Agent):
+    @quorate.durable
+    async def order(self):
+        return await self.agents.get(Worker, "worker").quick()
+
+    @quorate.durable
+    async def wait(self):
+        await quorate.sleep(100)
+
+    async def work(self, seconds):
+        await asyncio.sleep(seconds)  # tidy-ok: virtual time
+
+
+async def test_the_timeouts_of_other_callers_fail_no_run(agent, cluster, /):
+    shop = await cluster.hosts["a"].agents.start(Shop, "shop", hints={"host": "a"})
+    agent.tell.work(9)
+    load = asyncio.create_task(offer(agent.quick, 20, 8))
+    await asyncio.sleep(7)  # tidy-ok: virtual time
+    assert await asyncio.gather(*(shop.order() for _ in range(5))) == [0] * 5
+    assert "BreakerOpen" in counted(await (await load))
+
+
+@pytest.mark.parametrize("is_typed", [True, False])
+async def test_the_start_of_a_run_counts_towards_its_timeout(agent, cluster, /, is_typed):
+    agents = cluster.hosts["a"].agents
+    shop = await agents.start(Shop, "shop")
+    shop.tell.work(3)
+    proxy = shop if is_typed else agents.get("shop")
+    name, seconds = await outcome(proxy.options(timeout=4).wait)
+    assert name == "RunStarted" and 3.9 < seconds < 4.2
