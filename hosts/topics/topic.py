@@ -22,7 +22,7 @@ from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
 from quorate.core.machine.patterns import Pattern
 from quorate.core.system.fence import write_in_flight
 from quorate.core.values import typed
-from quorate.hosts.agents.model.topic_messages import Message, check_word
+from quorate.hosts.agents.model.topic_messages import Message, check_word, value_type_of
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
 from quorate.hosts.topics.declarations import read_handler
@@ -394,7 +394,8 @@ class TopicWatch(PublicApi, Generic[T]):
 
         Args:
             fn: The handler. The message is done when it returns, and has failed when it raises. A
-                plain (not async) function runs in a thread.
+                plain (not async) function runs in a thread. Unless the topic has a `type`, the
+                annotation `Message[T]` gives the type of the value.
 
         Raises:
             Stopped: The host or client stopped.
@@ -403,7 +404,8 @@ class TopicWatch(PublicApi, Generic[T]):
         member = self._member("work")
         if not callable(fn):
             raise UsageError(f"work() takes a function of one message, not {fn!r:.60}")
-        await member.work(lambda row: call_function(fn, row.message(self._kind)))
+        kind = self._kind or value_type_of(fn)
+        await member.work(lambda row: call_function(fn, row.message(kind)))
 
     def _member(self, method: str) -> Member:
         if not isinstance(self.reader, Member):

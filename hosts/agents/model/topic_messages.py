@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -125,3 +126,12 @@ def handler_signature(method: Callable[..., Any], what: str, owner: type[Any]) -
         return message if value_of is None else replace(message, value=value_of(message.value))
 
     return Signature(what, ((name, typed.Reader.of(read)),), {name: 0}, None)
+
+
+def value_type_of(handler: Callable[..., Any]) -> Any:
+    """Return `T` for a function of a `Message[T]`, or None if `T` needs no conversion."""
+    with suppress(Exception):  # some callables have no signature or annotation
+        hint = function_hints(handler)[next(iter(call_signature(handler).parameters))].argument(0)
+        if (reader := typed.reader(hint)) and reader.converts:
+            return hint.evaluated().annotation
+    return None

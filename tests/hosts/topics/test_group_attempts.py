@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import pairwise
 
 import pytest
@@ -258,3 +259,21 @@ async def test_a_retry_that_is_being_claimed_at_a_shutdown_does_not_count(
     await pause(1)
     claim = attempts.read_claim(*rows.under(a.runtime.group.machine, rows.CLAIM).values())
     assert (claim.lease, claim.attempts) == (0, 1)
+
+
+@dataclass
+class Ticket:
+    seat: int
+
+
+@scenario()
+async def test_a_handler_gets_the_type_of_its_annotation(cluster, a, b, c):
+    received = asyncio.Queue()
+
+    async def handle(message: quorate.Message[Ticket]):
+        received.put_nowait(message.value)
+
+    await a.topic("sales").publish("sold", Ticket(7))
+    worker = asyncio.create_task(b.topic("sales").watch(group="audit", after=0).work(handle))
+    assert await received.get() == Ticket(7)
+    worker.cancel()
