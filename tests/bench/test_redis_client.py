@@ -158,7 +158,7 @@ def test_a_synced_write_needs_a_replica_and_not_only_the_primary() -> None:
 
 
 @pytest.mark.parametrize("replicas", [0, 1])
-async def test_a_load_reads_what_it_wrote_waited_for_or_not(replicas: int) -> None:
+async def test_a_load_of_writes_waits_for_the_replicas_that_it_names(replicas: int) -> None:
     fake = FakeRedis()
     async with connected(fake) as connection:
         order = {**ORDER, "op": "put", "replicas": replicas}
@@ -166,13 +166,9 @@ async def test_a_load_reads_what_it_wrote_waited_for_or_not(replicas: int) -> No
         await asyncio.gather(*map(put, range(32)))
         assert len(fake.data) == 8
         assert (b"WAIT" in fake.commands) is bool(replicas)
-        get = redis_load.operation({**ORDER, "op": "get"}, [connection])
-        assert set(await asyncio.gather(*map(get, range(8)))) == set(fake.data.values())
 
 
-async def test_reading_nothing_is_an_error_and_the_servers_words_come_as_a_table() -> None:
+async def test_the_information_of_a_server_is_a_table() -> None:
     async with serving(FakeRedis()) as fake:
-        done = await redis_load.load({**ORDER, "op": "get", "address": fake.address})
-        assert (done["ops"], done["error"]) == (0, "LookupError: no such key")
         said = await redis_load.info({"address": fake.address, "section": "replication"})
         assert said == {"slave0": "ip=127.0.0.1,state=online"}

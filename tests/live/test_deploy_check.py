@@ -10,7 +10,6 @@ import aiohttp
 import pytest
 
 import quorate
-from quorate.hosts.cli.deploy_check.backup_runs import Snapshot
 from quorate.hosts.cli.main import main
 from tests.browser import chromium, window
 from tests.hosts.cli.deploy_check import shop
@@ -130,7 +129,7 @@ def test_on_activate_is_called_on_request(check):
 
 
 def test_a_check_that_loses_the_journal_is_caught(check, monkeypatch):
-    monkeypatch.setattr(Snapshot, "steps", lambda self, id_: {})
+    monkeypatch.setattr("quorate.hosts.cli.deploy_check.check.steps_of", lambda *_: {})
     with pytest.raises(AssertionError, match="nothing would be suspended"):
         test_incompatible_code_is_reported(check, "NewStep", "check")
 
