@@ -23,6 +23,7 @@ from quorate.core.calls.retry import OutcomeTracker, Retry, backoff_s
 from quorate.core.coordination.cancel_scope import CancelScope
 from quorate.core.coordination.holders import Holder, count_waiters, holding, in_words
 from quorate.core.coordination.leases import Lease, Leases
+from quorate.core.coordination.spare_leases import SpareLeases
 from quorate.core.coordination.txn import IsHeld
 from quorate.core.errors import Held, LeaseExpired, LockLost, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.transport import GroupTransport
@@ -96,6 +97,7 @@ class Claims:
         self.ttl_s = ttl_s
         self.group = group
         self.leases = leases
+        self.spare = SpareLeases(leases, group.scheduler)
         self.held = 0
         self.acquired: dict[Claim, Lease] = {}
         """Claims taken with `acquire`, which no block will release."""
@@ -127,7 +129,8 @@ class Claims:
         return bool(leaving)
 
     async def stop(self) -> None:
-        """Wait for the releases in flight."""
+        """Revoke the spare leases, and wait for the releases in flight."""
+        self.spare.close()
         await self.leases.undoing.stop()
 
     def statistics(self) -> dict[str, object]:
@@ -175,6 +178,8 @@ class Claim:
         self._lease: Lease | None = None
         self._scope = CancelScope()
         self._token = 0
+        self._unanswered = 0
+        """The requests for the claim that may still be applied."""
         self._grant: Grant | None = None
         """The latest grant."""
         self._drained: asyncio.Future[None] | None = None
@@ -278,10 +283,13 @@ class Claim:
                 f"{self.kind} {self.name!r}: not granted within {self._timeout} s{who}"
             ) from None
 
-    async def _take(self, outcome: OutcomeTracker) -> None:
-        leases = self._claims.leases
+    async def _take(self, outcome: OutcomeTracker, *, may_reuse: bool = True) -> None:
+        leases, spare = self._claims.leases, None
+        self._unanswered = 0
         if (ttl := self._ttl) is None:
             self._lease = await self._repeat(lambda left_s: leases.session(timeout=left_s))
+        elif may_reuse and (spare := self._claims.spare.take(ttl)):
+            self._lease = spare
         else:
             self._lease = await self._repeat(lambda left_s: leases.grant(ttl, timeout=left_s))
         self._claims.by_lease.setdefault(self._lease.id, set()).add(self)
@@ -291,6 +299,10 @@ class Claim:
             answer = results.QUEUE_FULL if is_crowded else await self._request(outcome)
             while self._wait and answer == results.QUEUE_FULL:
                 answer = await self._request_when_room(outcome)
+            if spare and answer == results.LEASE_EXPIRED:  # it was revoked while it was spare
+                self._give_up()
+                await self._take(outcome, may_reuse=False)
+                return
             revision, token, place = results.raise_for(answer, f"{self.kind} {self.name!r}")
             outcome.may_be_applied = place >= 0
             if token or (place >= 0 and self._wait):
@@ -305,9 +317,16 @@ class Claim:
         self._token = token or await self._wait_in_line()
 
     async def _request(self, outcome: OutcomeTracker) -> results.Result:
-        acquire = partial(self._group.propose, self._acquire_command(), 128)
+        command = self._acquire_command()
+
+        async def acquire(left_s: float) -> results.Result:
+            self._unanswered += 1
+            _, _, answer = await self._group.propose(command, 128, left_s)
+            self._unanswered -= 1
+            return answer
+
         try:
-            return (await self._repeat(acquire))[2]
+            return await self._repeat(acquire)
         except asyncio.CancelledError:  # the timeout; other errors know their outcome
             outcome.may_be_applied = True
             raise
@@ -435,7 +454,9 @@ class Claim:
         command = self._release_command(lease.id)
         if grant is None or grant.state == "lost":
             return leases.undoing.soon(command) if self._ttl is None else leases.drop(lease)
-        release = partial(self._release_held, grant, lease, command)
+        # A late request would take the lock again. Only the end of its lease prevents that.
+        is_reusable = self.kind == "lock" and not self._unanswered
+        release = partial(self._release_held, grant, lease, command, is_reusable)
         grant.state = "draining"
         if not grant.calls:
             grant.state = "releasing"
@@ -445,7 +466,7 @@ class Claim:
         return leases.undoing.run(_drain(grant, lease, self._drained, release))
 
     async def _release_held(
-        self, grant: Grant, lease: Lease, command: Command
+        self, grant: Grant, lease: Lease, command: Command, is_reusable: bool
     ) -> results.Result | None:
         """Release the claim. The answer ends its fence, or shows that it had been lost."""
         leases, why_lost = self._claims.leases, UNCONFIRMED
@@ -461,7 +482,9 @@ class Claim:
         finally:
             grant.end(why_lost)
             if self._ttl is not None:
-                leases.drop(lease)
+                is_spare = is_reusable and not grant.why_lost
+                dispose = self._claims.spare.add if is_spare else leases.drop
+                dispose(lease)
 
     # --- commands for locks and elections ---------------------------------------------------------
 
