@@ -44,12 +44,12 @@ class PageBudget:
         self._limit, self._rows = limit, 0
         self._left_bytes = PAGE_BYTES_MAX if bytes_max is None else bytes_max
 
-    def take(self, row: object) -> bool:
-        """Count a row of plain values. Returns False if it belongs on the next page."""
+    def take(self, row: T, size: Callable[[T], int] | None = None) -> bool:
+        """Count a row, by `size` or `size_of`. Returns False if it belongs on the next page."""
         if self._rows >= self._limit:
             return False
         self._rows += 1
-        self._left_bytes -= ROW_BYTES + size_of(row)
+        self._left_bytes -= ROW_BYTES + (size or size_of)(row)
         return self._left_bytes >= 0 or self._rows == 1
 
 
@@ -57,7 +57,7 @@ def cut(
     rows: Iterable[T],
     limit: int,
     bytes_max: int | None = None,
-    shown: Callable[[T], object] = lambda row: row,
+    size: Callable[[T], int] | None = None,
 ) -> tuple[list[T], bool]:
     """Take the rows of one page, by number and by size.
 
@@ -65,14 +65,14 @@ def cut(
         rows: Read only as far as the first row that does not fit.
         limit: The most rows.
         bytes_max: The most bytes. Defaults to `PAGE_BYTES_MAX`.
-        shown: Gives the plain values of a row that are sent.
+        size: Gives the size of a row that is sent. Defaults to `size_of`.
 
     Returns:
         The rows, and whether more follow.
     """
-    budget, taken = PageBudget(limit, bytes_max), list[T]()
+    take, taken = PageBudget(limit, bytes_max).take, list[T]()
     for row in rows:
-        if not budget.take(shown(row)):
+        if not take(row, size):
             return taken, True
         taken.append(row)
     return taken, False

@@ -13,6 +13,7 @@ from quorate.core.machine import results
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.limits import TXN_RANGE_KEYS_MAX
 from quorate.core.machine.records import KvRecord
+from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
 
 
@@ -85,16 +86,14 @@ class TxnResult(NamedTuple):
         return self.succeeded
 
 
+_new_record = maker(Record)
+
+
 def record_of(row: KvRecord) -> Record:
     """Decode a stored record. A value that cannot be decoded becomes an `Unreadable`."""
-    return Record(
-        row.key,
-        codec.show_value(row.value, "key", row.key),
-        row.version,
-        row.mod_revision,
-        row.create_revision,
-        row.lease,
-    )
+    key, data, created_revision, revision, version, lease = row
+    value = codec.show_value(data, "key", key)
+    return _new_record((key, value, version, revision, created_revision, lease))
 
 
 async def load_results(

@@ -29,12 +29,14 @@ from quorate.core.machine.results import (
 )
 from quorate.core.machine.store import KV, TOMBSTONES, prefix_stop
 from quorate.core.machine.write_batch import STORE_PREFIX, WriteBatch
+from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
 
 HEADER: Final = Struct(">QQQQ")
 HEADER_BYTES: Final = HEADER.size
 _pack = HEADER.pack
 _unpack_from = HEADER.unpack_from
+_new_record = maker(KvRecord)
 
 
 def stored_key(ns: str, key: str) -> bytes:
@@ -44,7 +46,7 @@ def stored_key(ns: str, key: str) -> bytes:
 def record_of(key: str, data: bytes) -> KvRecord:
     create, mod, version, lease = _unpack_from(data)
     lease = lease if lease < DEADLINE else TTL_LEASE
-    return KvRecord(key, data[HEADER_BYTES:], create, mod, version, lease)
+    return _new_record((key, data[HEADER_BYTES:], create, mod, version, lease))
 
 
 class KvSpace:
@@ -336,11 +338,7 @@ class KvSpace:
 
     def record(self, ns: str, key: str) -> KvRecord | None:
         data = self._get(KV, f"{ns}\0{key}".encode())
-        if data is None:
-            return None
-        create, mod, version, lease = _unpack_from(data)
-        lease = lease if lease < DEADLINE else TTL_LEASE
-        return KvRecord(key, data[HEADER_BYTES:], create, mod, version, lease)
+        return None if data is None else record_of(key, data)
 
     def range(
         self, ns: str, start: str, stop: str | None, limit: int, *, reverse: bool = False

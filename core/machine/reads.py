@@ -135,7 +135,7 @@ class MachineReads(AgentReads):
         """Return one page after the key `after`: (records, whether more follow, revision)."""
         start = after + "\0" if after else ""
         rows = self.kv_rows(prefix, ns, start=start, step=min(limit + 1, PAGE_STEP_RECORDS))
-        return *cut(rows, limit, shown=lambda row: row[:2]), self.revision
+        return *cut(rows, limit, size=_size_of), self.revision
 
     def kv_rows_reverse(
         self, prefix: str, ns: str, *, stop: str | None = None, step: int = 100
@@ -151,13 +151,13 @@ class MachineReads(AgentReads):
         """As `kv_page`, in descending order."""
         step = min(limit + 1, PAGE_STEP_RECORDS)
         rows = self.kv_rows_reverse(prefix, ns, stop=after or None, step=step)
-        return *cut(rows, limit, shown=lambda row: row[:2]), self.revision
+        return *cut(rows, limit, size=_size_of), self.revision
 
     def kv_many(self, keys: list[str], ns: str) -> list[KvRecord]:
         """Return the records of those keys that exist. Raises `LimitExceeded`."""
         check_key_count(len(keys))
         records = (row for key in keys if (row := self._kv.record(ns, key)) is not None)
-        rows, more = cut(records, len(keys), shown=lambda row: row[:2])
+        rows, more = cut(records, len(keys), size=_size_of)
         if more:
             raise LimitExceeded(
                 f"the values of these {len(keys)} keys exceed {PAGE_BYTES_MAX} bytes: "
@@ -375,3 +375,7 @@ def _span(prefix: str, after: str) -> tuple[bytes, bytes | None]:
     start = prefix.encode()
     stop = prefix_stop(start)
     return (max(start, after.encode() + b"\0") if after else start), stop
+
+
+def _size_of(row: KvRecord) -> int:
+    return len(row.key.encode()) + len(row.value) + 15  # as `size_of` counts the pair

@@ -22,7 +22,7 @@ from typing import (
 
 from quorate.core.calls.background_calls import resends_refusals, wait_for_earlier_turns
 from quorate.core.calls.local_pages import LocalPages
-from quorate.core.calls.pagination import Page, check_limit, cut, following
+from quorate.core.calls.pagination import Page, check_limit, cut, following, size_of
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import OutcomeTracker, Retry
 from quorate.core.errors import (
@@ -1023,7 +1023,7 @@ class Agents(PublicApi):
             rows, more = cut(
                 (one for one in records if wanted.is_empty or wanted.matches(self._info(one))),
                 limit,
-                shown=lambda r: (r.name, r.kind, r.host, r.meta, r.owners),
+                size=lambda r: size_of((r.name, r.kind, r.host, r.meta, r.owners)),
             )
             last = rows[-1].name if more else following(records, size, lambda row: row.name)
             return Page(map(self._info, rows), last, self._group.machine.revision + 1)
