@@ -7,7 +7,7 @@ its `Group`, and on a client, whose transport is a connection to a member.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from quorate.core.errors import UsageError
@@ -73,9 +73,9 @@ class GroupTransport(Protocol):
     async def propose(
         self, command: Command, size_bytes: int, timeout: float | None
     ) -> Applied: ...
-    async def read(
+    def read(
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
-    ) -> T: ...
+    ) -> Awaitable[T]: ...
     def watch(
         self, space: Space, prefix: str, namespace: str | None, first: int | None
     ) -> Watch: ...

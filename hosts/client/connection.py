@@ -16,7 +16,8 @@ from collections import OrderedDict
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
-from typing import Any, Final
+from types import SimpleNamespace
+from typing import Any, Final, cast
 
 from quorate.core.calls.admission import Admission, LineStatistics
 from quorate.core.calls.retry import backoff_s
@@ -34,11 +35,12 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.group import fingerprints
+from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.fenced_commands import is_fenced
 from quorate.core.group.loop_guard import LoopGuard
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.machine.downgrade import downgrade
-from quorate.core.system.clock import fresh_random
+from quorate.core.system.clock import Clock, Scheduler, fresh_random
 from quorate.core.system.fence import LOST, current_fence
 from quorate.core.system.forks import keep_loop_from_children, tell_children
 from quorate.core.system.tasks import cancel_and_wait, start_task
@@ -99,6 +101,8 @@ class ClusterLink:
         self.loop = asyncio.get_running_loop()
         self.own_loop = LoopGuard(self.loop, "this client")
         self.rng = fresh_random()
+        loop_clock = cast(Clock, SimpleNamespace(monotonic=self.loop.time))
+        self.deadlines = Deadlines(loop_clock, cast(Scheduler, self.loop))
         self.connection: Connection | None = None
         self.last_error = ""
         """Why there is no connection."""
@@ -150,9 +154,9 @@ class ClusterLink:
         """Return the ID of the cluster's group, or "" if no host has reported one yet."""
         return self._dialler.group
 
-    async def read(self, name: str, timeout_s: float, *args: Any) -> Any:
+    def read(self, name: str, timeout_s: float, *args: Any) -> Coroutine[Any, Any, Any]:
         """Make a read-only call, and retry it on other hosts until the deadline."""
-        return await self._call(name, timeout_s, args, changes=False)
+        return self._call(name, timeout_s, args, changes=False)
 
     async def _call(
         self,
@@ -183,7 +187,8 @@ class ClusterLink:
                 if changes or not exchange.lost or self.loop.time() >= until:
                     raise
             finally:
-                exchange.cancel()
+                if not exchange.is_over:
+                    exchange.cancel()
             timeout_s = until - self.loop.time()
 
     def make(
@@ -224,7 +229,8 @@ class ClusterLink:
             exchange.refuse(refusal)
         else:
             self._unsent[exchange.id] = body
-            self._unsent.move_to_end(exchange.id, last=not vital)
+            if vital:
+                self._unsent.move_to_end(exchange.id, last=False)
             self._to_send.set()
         return exchange
 
@@ -302,7 +308,7 @@ class ClusterLink:
         self.connection, self.last_error = connection, ""
         if connection.is_new_group:
             self._change_group(connection)
-        self._on_revision(connection.revision)
+        self.revision = max(self.revision, connection.revision)
         self._connections += 1
         log.info("connected to host %r at %s", connection.host_id, connection.address)
         self.on_connected()
@@ -410,7 +416,7 @@ class ClusterLink:
         heard = -1
         while heard != old.frames_heard:
             heard = old.frames_heard
-            await old.send(frames.Request(frames.CALL, 0, 0, "pulse", pack((0,), "a pulse")))
+            await old.send([frames.Request(frames.CALL, 0, 0, "pulse", pack((0,), "a pulse"))])
             await asyncio.sleep(self._dialler.silence_s)
 
     async def _hang_up(self, connection: Connection, why: str) -> None:
@@ -418,20 +424,18 @@ class ClusterLink:
             exchange.break_off(why)
         await connection.close()
 
-    def _on_revision(self, revision: int) -> None:
-        self.revision = max(self.revision, revision)
-
     async def _receive_frames(self, connection: Connection) -> None:
-        connection.on_revision = self._on_revision
         while True:
-            reply = await connection.receive()
-            self._on_revision(reply.revision)
-            exchange = self._open.get(reply.id)
-            if exchange is not None:
-                exchange.on_reply(reply, connection.explain)
-            error = unpack(reply.body) if reply.kind == frames.ERROR else None
-            if isinstance(error, RemovedFromCluster) and self._dialler.has_alternatives:
-                connection.leaving.set()
+            replies = await connection.receive()
+            self.revision = max(self.revision, connection.revision)
+            for reply in replies:
+                if (exchange := self._open.get(reply.id)) is not None:
+                    exchange.on_reply(reply, connection.explain)
+                is_removed = reply.kind == frames.ERROR and isinstance(
+                    unpack(reply.body), RemovedFromCluster
+                )
+                if is_removed and self._dialler.has_alternatives:
+                    connection.leaving.set()
 
     def _take_next(self, connection: Connection) -> tuple[int, bytes] | None:
         """Remove and return the ID and body of the next call, if the host has room for it."""
@@ -453,38 +457,53 @@ class ClusterLink:
 
     async def _send_frames(self, connection: Connection) -> None:
         while True:
+            if batch := self._take_batch(connection):
+                await connection.send(batch)
+                continue
+            if self._backlog.late_flows and not self._unsent:
+                self._backlog.on_empty(self.loop.time())
+            self._to_send.clear()
+            await self._to_send.wait()
+
+    def _take_batch(self, connection: Connection) -> list[frames.Request]:
+        """Return the frames of the next message. Their calls then count as sent."""
+        batch: list[frames.Request] = []
+        size_bytes = 0
+        while len(batch) < connection.frames_max and size_bytes < frames.BATCH_BYTES:
             if connection.notes:
-                await connection.send(connection.notes.popleft())
-            elif not connection.leaving.is_set() and (call := self._take_next(connection)):
-                id_, body = call
-                exchange = self._open[id_]
-                if exchange.name not in connection.calls:
-                    exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
-                    continue
-                is_old = connection.command_version < SAFE_DEFAULTS_VERSION
-                if is_old and exchange.fence == LOST:  # that host would apply the write
-                    exchange.fail(LockLost(f"{exchange.what} was not sent"))
-                    continue
-                began = self._sent_at = exchange.sent_at = self.loop.time()
-                if self._backlog.late_flows and (
-                    refusal := self._backlog.on_start(ticket_of(exchange), began)
-                ):
-                    exchange.fail(refusal)
-                    continue
-                left_ms = int(1000 * min(max(0, exchange.until - began), TIMEOUT_MAX_S))
-                exchange.sent, self._sent_on[id_] = True, connection
-                self._sent_bytes += len(body)
-                if is_old and exchange.name == "group.propose":
-                    body = pack((downgrade(unpack(body)[0]),), exchange.what)
-                context = exchange.carried, b"" if is_old else exchange.fence
-                await connection.send(
-                    frames.Request(frames.CALL, id_, left_ms, exchange.name, body, *context)
-                )
-            else:
-                if self._backlog.late_flows and not self._unsent:
-                    self._backlog.on_empty(self.loop.time())
-                self._to_send.clear()
-                await self._to_send.wait()
+                batch.append(connection.notes.popleft())
+            elif connection.leaving.is_set() or not (call := self._take_next(connection)):
+                break
+            elif frame := self._start(connection, *call):
+                batch.append(frame)
+                size_bytes += len(frame.body) + len(frame.carried) + len(frame.fence)
+        return batch
+
+    def _start(self, connection: Connection, id_: int, body: bytes) -> frames.Request | None:
+        """Mark a call as sent and return its frame, or fail a call that must not be sent."""
+        exchange, now = self._open[id_], self.loop.time()
+        is_old = connection.command_version < SAFE_DEFAULTS_VERSION
+        if exchange.name not in connection.calls:
+            return exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
+        if is_old and exchange.fence == LOST:  # that host would apply the write
+            return exchange.fail(LockLost(f"{exchange.what} was not sent"))
+        if exchange.until <= now:  # the shared timer is coarse
+            return exchange.fail(self.unsent_error(exchange))
+        self._sent_at = exchange.sent_at = now
+        if self._backlog.late_flows and (
+            refusal := self._backlog.on_start(ticket_of(exchange), now)
+        ):
+            return exchange.fail(refusal)
+        exchange.on_sent()
+        self._sent_on[id_] = connection
+        self._sent_bytes += len(body)
+        if is_old and exchange.name == "group.propose":
+            body = pack((downgrade(unpack(body)[0]),), exchange.what)
+        left_ms = int(1000 * min(exchange.until - now, TIMEOUT_MAX_S))
+        fence = b"" if is_old else exchange.fence
+        return frames.Request(
+            frames.CALL, id_, left_ms, exchange.name, body, exchange.carried, fence
+        )
 
     async def _feel(self, connection: Connection) -> Connection:
         """Send pulses, and return a connection to a better host if this one loses its majority.
@@ -538,6 +557,7 @@ class ClusterLink:
         self.closed, self.connection = True, None
         for exchange in list(self._open.values()):
             exchange.break_off("the client is closed", Stopped)
+        self.deadlines.stop()
         await cancel_and_wait(self._tasks)
         await self._dialler.close()
 

@@ -17,7 +17,6 @@ import os
 import socket
 import ssl
 from collections import deque
-from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from functools import cache
 from pathlib import Path
@@ -42,7 +41,7 @@ from quorate.core.wire.dialler import NEXT_ADDRESS_S, Resolver, family_of, new_s
 from quorate.core.wire.tls import explain_failures
 from quorate.hosts.client import frames
 from quorate.hosts.client.auth_failures import RejectedHosts
-from quorate.hosts.client.values import pack, unpack
+from quorate.hosts.client.values import as_cbor, pack, unpack
 from quorate.hosts.settings.value_checks import checked_path, refuse_credentials
 
 CLOSE_S = 0.2
@@ -139,6 +138,7 @@ class Connection:
     def __init__(self, address: Address, ws: aiohttp.ClientWebSocketResponse) -> None:
         self.address = address
         self._ws = ws
+        self.frames_max = frames.batch_frames_max(ws.protocol)
         self.host_id = self.cluster = ""
         self.release = ""
         self.command_version = COMMAND_VERSION_MIN
@@ -151,7 +151,6 @@ class Connection:
         self.revision = self.applied_index = self.frames_heard = self.frames_sent = 0
         self.heartbeat_at = float("-inf")
         """When the last heartbeat arrived, by the event loop's clock."""
-        self.on_revision: Callable[[int], object] = lambda revision: None
         self.identity = Identity()
         self.is_new_group = False
         """Whether the host's group does not continue the history that this client has seen."""
@@ -179,32 +178,38 @@ class Connection:
     async def ask(self, name: str, timeout_s: float, argument: object) -> object:
         """Make a call before the connection is in use, and return its answer or error."""
         body = pack((argument,), name)
-        await self.send(frames.Request(frames.CALL, 0, int(timeout_s * 1000), name, body))
-        return unpack((await self.receive()).body)
+        await self.send([frames.Request(frames.CALL, 0, int(timeout_s * 1000), name, body)])
+        while not (replies := await self.receive()):
+            pass
+        return unpack(replies[0].body)
 
-    async def send(self, frame: frames.Request) -> None:
-        """Send a frame. Raises `OSError`."""
-        self.frames_sent += 1
-        await self._ws.send_bytes(frames.write(frame))
+    async def send(self, batch: list[frames.Request]) -> None:
+        """Send up to `frames_max` frames in one message. Raises `OSError`."""
+        self.frames_sent += len(batch)
+        if self._ws.protocol != frames.PROTOCOL:
+            batch[0].body = as_cbor(batch[0].body)
+        await self._ws.send_bytes(frames.write(batch, self._ws.protocol))
 
-    async def receive(self) -> frames.Reply:
-        """Return the next reply, and handle any notices before it.
+    async def receive(self) -> list[frames.Reply]:
+        """Return the replies in the next message, and handle its notices.
 
         Raises `OSError`, `Malformed`.
         """
-        while True:
-            message = await self._ws.receive()
-            if message.type is not aiohttp.WSMsgType.BINARY:
-                raise ConnectionError("the connection ended")
-            reply = frames.read_reply(message.data)
-            self.revision, self.applied_index = reply.revision, reply.applied_index
+        message = await self._ws.receive()
+        if message.type is not aiohttp.WSMsgType.BINARY:
+            raise ConnectionError("the connection ended")
+        replies: list[frames.Reply] = []
+        for reply in frames.read_replies(message.data, self._ws.protocol):
+            self.revision = max(self.revision, reply.revision)
+            self.applied_index = reply.applied_index
             if reply.kind == frames.HEARTBEAT:  # it does not prove that the host hears this client
                 self.heartbeat_at = asyncio.get_running_loop().time()
-                self.on_revision(reply.revision)
                 continue
             self.frames_heard += 1
             self.silent.clear()
-            if reply.kind == frames.HOSTS:
+            if reply.kind < frames.HOSTS:
+                replies.append(reply)
+            elif reply.kind == frames.HOSTS:
                 self._on_hosts(
                     *typed.read(unpack(reply.body), tuple[list[Any], list[str]], "hosts")
                 )
@@ -215,11 +220,10 @@ class Connection:
                 self.calls_max = typed.read(about.get("calls_max", self.calls_max), int, "a limit")
                 version = about.get("commands", self.command_version)
                 self.command_version = typed.read(version, int, "a command version")
-            elif reply.kind == frames.LEAVING:
+            else:
                 self.grace_s = typed.read(unpack(reply.body), float, "a grace period")
                 self.leaving.set()
-            else:
-                return reply
+        return replies
 
     def _on_hosts(self, route: list[Any], announced: list[str]) -> None:
         info = self._ws.get_extra_info
@@ -400,7 +404,7 @@ class Dialler:
             headers=self._headers,
             ssl=self._tls or True,
             server_hostname=address.name if address.tls else None,
-            max_msg_size=frames.FRAME_BYTES_MAX,
+            max_msg_size=frames.MESSAGE_BYTES_MAX,
         )
         found = Connection(address, ws)
         try:

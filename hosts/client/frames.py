@@ -1,6 +1,6 @@
-"""Encodes and decodes the frames between a client and a host, one per binary WebSocket message.
+"""Encodes and decodes the frames between a client and a host, in binary WebSocket messages.
 
-Decoding returns a well-formed frame or raises `Malformed`. The client numbers its calls. For each
+Decoding returns well-formed frames or raises `Malformed`. The client numbers its calls. For each
 call, the host sends any number of stream items (pieces) and then exactly one final frame. The
 client reopens a flow control window as it reads the items.
 """
@@ -8,21 +8,28 @@ client reopens a flow control window as it reads the items.
 from __future__ import annotations
 
 import re
-from typing import Any, Final, NamedTuple, cast
+from collections.abc import Sequence
+from typing import Annotated, Any, Final, Generic, TypeVar
+
+import msgspec
+from msgspec import Meta, Struct
 
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
 from quorate.core.version import PREVIOUS_RELEASE
 
 PATH: Final = "/v1/client"
-PROTOCOL: Final = "quorate.1"
-"""The WebSocket subprotocol. An incompatible change to frames or calls needs a new one."""
-PROTOCOLS: Final = (f"{PROTOCOL}.large", PROTOCOL)
-"""Both mean the same here. Release 0.4.0 sends large bodies only under the first."""
+PROTOCOL: Final = "quorate.2"
+"""The WebSocket subprotocol, in which a message is a MessagePack list of frames."""
+PROTOCOLS: Final = (PROTOCOL, "quorate.1.large", "quorate.1")
+"""Release 0.4.0 speaks the others, in which a message is one frame in CBOR."""
 
 BODY_BYTES_MAX: Final = 33 << 20
 """Room for the largest arguments or result of a call."""
-FRAME_BYTES_MAX: Final = BODY_BYTES_MAX + (17 << 10)
+BATCH_FRAMES_MAX: Final = 256
+BATCH_BYTES: Final = 64 << 10
+"""A message takes no further frame once it has this size."""
+MESSAGE_BYTES_MAX: Final = BODY_BYTES_MAX + 3 * BATCH_BYTES
 CALLS_MAX: Final = 50_000
 """The most calls that one client has open on its host, where each takes a few kilobytes."""
 CALLS_BYTES_MAX: Final = 64 << 20
@@ -31,9 +38,7 @@ WINDOW_BYTES: Final = 256 << 10
 """The flow control window: the unread items of one call can exceed this by one item at most."""
 PIECE_BYTES: Final = 4096
 """The fixed cost of an item in the window, so that 64 small items fill it."""
-FIELDS_MIN: Final = 5
 CARRIED_BYTES_MAX: Final = 16 << 10
-NUMBER_BITS: Final = 63
 NAME_CHARS_MAX: Final = 64
 
 CALL, CANCEL, READ = 1, 2, 3
@@ -54,33 +59,73 @@ ABOUT = 11
 PATIENT_OPTION: Final = "stream"
 """The option whose presence makes a client's ask `PATIENT`. Its value is `WAIT_S` in
 milliseconds."""
-REPLIES: Final = (PIECE, ANSWER, ERROR, DROPPED, HOSTS, LEAVING, HEARTBEAT, ABOUT)
+
+Number = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
 
 
-class Request(NamedTuple):
+class Request(Struct, array_like=True, gc=False):
     """A frame from the client."""
 
-    kind: int
-    id: int
-    amount: int = 0
+    kind: Annotated[int, Meta(ge=CALL, le=READ)]
+    id: Number
+    amount: Number = 0
     """For CALL, the milliseconds until the deadline. For READ, the window bytes that were freed."""
-    name: str = ""
+    name: Annotated[str, Meta(max_length=NAME_CHARS_MAX)] = ""
     body: bytes = b""
-    carried: bytes = b""
-    """For CALL, the trace context (see `core/telemetry/tracing.py`). Omitted if it is empty."""
+    carried: Annotated[bytes, Meta(max_length=CARRIED_BYTES_MAX)] = b""
+    """For CALL, the trace context (see `core/telemetry/tracing.py`)."""
     fence: bytes = b""
-    """For CALL, the claims on which its writes depend (see `core/system/fence.py`). Omitted if it
-    is empty, and for a host of 0.4.0."""
+    """For CALL, the claims on which its writes depend (see `core/system/fence.py`). Empty for a
+    host of 0.4.0."""
 
 
-class Reply(NamedTuple):
+class Reply(Struct, array_like=True, gc=False):
     """A frame from the host, which includes the host's revision and applied index."""
 
-    kind: int
-    id: int
-    revision: int
-    applied_index: int
+    kind: Annotated[int, Meta(ge=PIECE, le=ABOUT)]
+    id: Number
+    revision: Number
+    applied_index: Number
     body: bytes
+
+
+Frame = TypeVar("Frame", Request, Reply)
+
+
+class Reader(Generic[Frame]):
+    """Decodes the messages that carry frames of one class."""
+
+    def __init__(self, kind: type[Frame]) -> None:
+        self._kind: type[Frame] = kind
+        batch: Any = Annotated[list[kind], Meta(max_length=BATCH_FRAMES_MAX)]
+        self._decode = msgspec.msgpack.Decoder[list[Frame]](batch).decode
+
+    def read(self, data: Any, protocol: str | None) -> list[Frame]:
+        """Return the frames of a message. Raises `Malformed`."""
+        try:
+            if protocol == PROTOCOL:
+                return self._decode(data)
+            fields = codec.loads(data, depth_max=2)
+            return [msgspec.convert(fields, self._kind, builtin_types=(bytes,))]
+        except (msgspec.DecodeError, TypeError, ValueError, RecursionError) as error:
+            raise Malformed(f"this is not a message of {protocol}: {error}") from error
+
+
+read_requests: Final = Reader(Request).read
+read_replies: Final = Reader(Reply).read
+
+
+def batch_frames_max(protocol: str | None) -> int:
+    """Return how many frames a message can carry."""
+    return BATCH_FRAMES_MAX if protocol == PROTOCOL else 1
+
+
+def write(batch: Sequence[Request] | Sequence[Reply], protocol: str | None) -> bytes:
+    """Encode a message with `batch_frames_max` frames at most."""
+    if protocol == PROTOCOL:
+        return msgspec.msgpack.encode(batch)
+    fields = msgspec.structs.astuple(*batch)
+    return codec.dumps(fields[: 6 if any(fields[5:6]) else 5])  # 0.4.0 knows no fence
 
 
 def is_supported(release: str) -> bool:
@@ -96,39 +141,3 @@ def _numbers(release: str) -> list[int]:
 def route_of(client: Any, member: Any) -> list[Any]:
     """Describe a connection by its socket addresses. Both ends agree unless a proxy is between."""
     return [*(client or ())[:2], *(member or ())[:2]]
-
-
-def write(frame: Request | Reply) -> bytes:
-    fields = list(frame)
-    while len(fields) > FIELDS_MIN and not fields[-1]:
-        fields.pop()
-    return codec.dumps(fields)
-
-
-def read_request(data: object) -> Request:
-    """Decode a frame from a client. Raises `Malformed`."""
-    types: list[type] = [int, int, int, str, bytes, bytes, bytes]
-    request = Request(*_fields(data, (CALL, CANCEL, READ), types))
-    if len(request.carried) > CARRIED_BYTES_MAX:
-        raise Malformed("the trace context of a call is too large")
-    return request
-
-
-def read_reply(data: object) -> Reply:
-    """Decode a frame from a host. Raises `Malformed`."""
-    return Reply(*_fields(data, REPLIES, [int, int, int, int, bytes]))
-
-
-def _fields(data: object, kinds: tuple[int, ...], types: list[type]) -> list[Any]:
-    if not isinstance(data, bytes) or len(data) > FRAME_BYTES_MAX:
-        raise Malformed(f"a frame is a binary message of up to {FRAME_BYTES_MAX} bytes")
-    found = codec.loads(data, depth_max=2)
-    fields = cast("list[Any]", found) if type(found) is list else []
-    if list(map(type, fields)) != types[: max(len(fields), FIELDS_MIN)] or fields[0] not in kinds:
-        raise Malformed(f"this is not a frame of {PROTOCOL}")
-    for field in fields:
-        if type(field) is int and not 0 <= field < 1 << NUMBER_BITS:
-            raise Malformed("a number in a frame is out of range")
-        if type(field) is str and len(field) > NAME_CHARS_MAX:
-            raise Malformed("the name of a call is too long")
-    return fields

@@ -12,9 +12,11 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any, Final, Protocol
 
 from quorate.core.errors import Cancelled, NotCommitted, OutcomeUnknown, QuorateError, Timeout
+from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.loop_guard import fail_soon
 from quorate.core.values.codec import Malformed
 from quorate.hosts.client import frames
@@ -30,6 +32,7 @@ class Carrier(Protocol):
     """The parts of `ClusterLink` that a pending call uses."""
 
     loop: asyncio.AbstractEventLoop
+    deadlines: Deadlines
     last_error: str
 
     def unsent_error(self, call: PendingCall, /) -> QuorateError: ...
@@ -43,6 +46,18 @@ class PendingCall:
     With `lasts`, a sent request has no deadline in the client. It ends only when the host ends it
     or the connection is lost.
     """
+
+    size_bytes = _window_bytes = _read_bytes = 0
+    carried = fence = b""
+    caller: bytes | None = None
+    """`fingerprints.caller()`, if the call was not made by the task that sends it."""
+    request_id = ""
+    """The request ID to include in `OutcomeUnknown`."""
+    made: Callable[[Any], Any] | None = None
+    """Converts the received value into the answer."""
+    sent = lost = is_over = _cancelled = _needs_outcome = _has_grace = False
+    _over: asyncio.Future[None] | None = None
+    _arrival: asyncio.Event | None = None
 
     def __init__(
         self, link: Carrier, id_: int, name: str, *, timeout_s: float, changes: bool, lasts: bool
@@ -58,25 +73,24 @@ class PendingCall:
         self.until = self.made_at + timeout_s
         """Infinite for a tell, which expires only if the client has no connection."""
         self._timeout_s = timeout_s
-        self._timer = link.loop.call_at(self.until, self._on_deadline)
-        self.size_bytes = 0
-        self.carried = self.fence = b""
-        self.caller: bytes | None = None
-        """`fingerprints.caller()`, if the call was not made by the task that sends it."""
-        self.sent = self.lost = self._cancelled = self._needs_outcome = False
-        self.request_id = ""
-        """The request ID to include in `OutcomeUnknown`."""
-        self.made: Callable[[Any], Any] | None = None
-        """Converts the received value into the answer."""
+        self._bucket = link.deadlines.add(self.until, self)
         self.answer: asyncio.Future[Any] = link.loop.create_future()
-        self.over: asyncio.Future[None] = link.loop.create_future()
+
+    @property
+    def over(self) -> asyncio.Future[None]:
         """Completes when the request ends, even if `answer` was cancelled.
 
         Only for `asyncio.wait`.
         """
-        self._pieces: deque[bytes] = deque()
-        self._notification = asyncio.Event()
-        self._window_bytes = self._read_bytes = 0
+        if self._over is None:
+            self._over = self._link.loop.create_future()
+            if self.is_over:
+                self._over.set_result(None)
+        return self._over
+
+    @cached_property
+    def _pieces(self) -> deque[bytes]:
+        return deque()
 
     # --- for the caller ---------------------------------------------------------------------------
 
@@ -86,15 +100,16 @@ class PendingCall:
         At the end, raise `StopAsyncIteration` or the stream's error.
         """
         while not self._pieces:
-            if self.over.done():
+            if self.is_over:
                 if not self._cancelled:
                     self.answer.result()
                 raise StopAsyncIteration
-            self._notification.clear()
-            await self._notification.wait()
+            self._arrival = self._arrival or asyncio.Event()
+            self._arrival.clear()
+            await self._arrival.wait()
         body = self._pieces.popleft()
         self._read_bytes += len(body) + frames.PIECE_BYTES
-        if self._read_bytes >= frames.WINDOW_BYTES // 2 and not self.over.done():
+        if self._read_bytes >= frames.WINDOW_BYTES // 2 and not self.is_over:
             self._link.note(frames.Request(frames.READ, self.id, self._read_bytes))
             self._window_bytes -= self._read_bytes
             self._read_bytes = 0
@@ -106,7 +121,7 @@ class PendingCall:
         If the host reports no outcome, `answer` is cancelled. With `needs_outcome`, it gets an
         error that says whether the request may have had an effect.
         """
-        if self.over.done() or self._cancelled:
+        if self.is_over or self._cancelled:
             return False
         self._cancelled, self._needs_outcome = True, needs_outcome
         if self.sent:
@@ -127,16 +142,23 @@ class PendingCall:
 
     # --- events -----------------------------------------------------------------------------------
 
+    def on_sent(self) -> None:
+        """Record that the request is about to leave."""
+        self.sent = True
+        if self._lasts:
+            self._bucket.pop(self, None)
+
     def on_reply(self, reply: frames.Reply, explain: Explain) -> None:
         """Handle a reply frame. Raises `Malformed`."""
-        if reply.kind == frames.PIECE:
+        if reply.kind == frames.ANSWER:
+            self._answer(unpack(reply.body))
+        elif reply.kind == frames.PIECE:
             if self._window_bytes >= frames.WINDOW_BYTES:
                 raise Malformed("the host exceeded the flow control window")
             self._window_bytes += len(reply.body) + frames.PIECE_BYTES
             self._pieces.append(reply.body)
-            self._notification.set()
-        elif reply.kind == frames.ANSWER:
-            self._answer(unpack(reply.body))
+            if self._arrival:
+                self._arrival.set()
         elif reply.kind == frames.ERROR:
             error = unpack(reply.body)
             if not isinstance(error, QuorateError):
@@ -155,24 +177,26 @@ class PendingCall:
                 self.answer.set_exception(error)
         self._end()
 
-    def _on_deadline(self) -> None:
-        link = self._link
-        if self.sent:
-            if not self._lasts:
-                self._give_grace()
-        elif self.until == math.inf and not link.last_error:
-            self._timer = link.loop.call_later(self._timeout_s, self._on_deadline)
+    def on_deadline(self, now: float) -> None:
+        """See `Expirable`."""
+        if self._has_grace:
+            if not self._cancelled:
+                self._link.note(frames.Request(frames.CANCEL, self.id))
+            self.break_off("the host did not answer by the deadline", Timeout)
+        elif self.sent:
+            self._give_grace()
+        elif self.until == math.inf and not self._link.last_error:
+            self._expire_after(self._timeout_s)
         else:
-            self.fail(link.unsent_error(self))
+            self.fail(self._link.unsent_error(self))
 
     def _give_grace(self) -> None:
-        self._timer.cancel()
-        self._timer = self._link.loop.call_later(GRACE_S, self._on_late)
+        self._has_grace = True
+        self._expire_after(GRACE_S)
 
-    def _on_late(self) -> None:
-        if not self._cancelled:
-            self._link.note(frames.Request(frames.CANCEL, self.id))
-        self.break_off("the host did not answer by the deadline", Timeout)
+    def _expire_after(self, seconds: float) -> None:
+        self._bucket.pop(self, None)
+        self._bucket = self._link.deadlines.add(self._link.loop.time() + seconds, self)
 
     def break_off(self, why: str, certain: type[NotCommitted] = NotCommitted) -> None:
         """Fail a request that will get no answer. `certain` is the error if it had no effect."""
@@ -193,9 +217,12 @@ class PendingCall:
         self._end()
 
     def _end(self) -> None:
-        if not self.over.done():
-            self._timer.cancel()
+        if not self.is_over:
+            self.is_over = True
+            self._bucket.pop(self, None)
             self.answer.cancel()
-            self.over.set_result(None)
-            self._notification.set()
+            if self._over:
+                self._over.set_result(None)
+            if self._arrival:
+                self._arrival.set()
             self._link.forget(self.id)

@@ -75,7 +75,7 @@ class RemoteStream:
             return value
 
     def __del__(self) -> None:
-        if self._exchange is not None and not self._exchange.over.done():
+        if self._exchange is not None and not self._exchange.is_over:
             with suppress(RuntimeError):  # the loop is closed
                 self._link.loop.call_soon_threadsafe(self._exchange.cancel)
 

@@ -6,7 +6,7 @@ A client tracks its leases by its own clock, as a host does, so they do not depe
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar, TypeVarTuple, Unpack, cast
 
@@ -98,10 +98,10 @@ class RemoteTransport:
             refuse_if_lost(self)
         return await self.link.change("group.propose", self.seconds(timeout), command)
 
-    async def read(
+    def read(
         self, level: str, timeout: float | None, query: Callable[[Machine, *Ts], T], *args: *Ts
-    ) -> T:
-        return await self.ask("group.read", timeout, level, query.__name__, args)
+    ) -> Coroutine[Any, Any, T]:
+        return self.link.read("group.read", self.seconds(timeout), level, query.__name__, args)
 
     def watch(self, space: Space, prefix: str, namespace: str | None, first: int | None) -> Watch:
         return RemoteWatch(self, space, prefix, namespace=namespace, first=first)

@@ -2,6 +2,9 @@
 
 Decoding creates only the classes in `RECORDS` and `core.errors`. Every non-scalar value is sent as
 [tag, parts...], so a user's value is never mistaken for a record.
+
+That form is written as MessagePack, which is several times faster than CBOR. A body is CBOR if it
+goes to a peer of 0.4.0, or has an error or an integer that MessagePack cannot represent.
 """
 
 from __future__ import annotations
@@ -9,7 +12,9 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
-from typing import Any, Final
+from typing import Any, Final, cast
+
+import msgspec
 
 from quorate.core.calls.pagination import Page
 from quorate.core.errors import (
@@ -19,6 +24,8 @@ from quorate.core.errors import (
     Unsupported,
     UsageError,
 )
+from quorate.core.machine.records import KvRecord
+from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
 from quorate.core.values.typed.details import MarkedValue
 from quorate.hosts.agents.model.durable import TakenBack
@@ -56,11 +63,21 @@ PARTS_DEPTH_MAX: Final = 12
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 UNSUPPORTED: Final = "unsupported"
 """The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
+NESTING_MAX: Final = 32
+_COMPACT: Final = b"\xdc\0\1"
+"""Starts a body in MessagePack, as the header of a list of one item. No CBOR starts like this."""
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder().decode
+_new_kv_record = maker(KvRecord)
 
 
-def pack(value: object, what: str) -> bytes:
+def pack(value: object, what: str, *, is_compact: bool = True) -> bytes:
     """Encode a body. Raises `UsageError`, or `LimitExceeded` with `what` in its message."""
-    body = codec.dumps(_packed(value, 0))
+    try:
+        parts = _packed(value, 0, is_compact)
+        body = _COMPACT + _encode(parts) if is_compact else codec.dumps(parts)
+    except (OverflowError, UnicodeError):
+        body = codec.dumps(_packed(value, 0, False))
     if len(body) > BODY_BYTES_MAX:
         raise LimitExceeded(
             f"{what}: {len(body)} bytes exceed the limit of {BODY_BYTES_MAX} for one message "
@@ -69,20 +86,31 @@ def pack(value: object, what: str) -> bytes:
     return body
 
 
-def _packed(value: Any, depth: int) -> Any:
+def as_cbor(body: bytes) -> bytes:
+    """Convert the arguments of a call for a host of 0.4.0."""
+    return codec.dumps(_decode(body)[0]) if body.startswith(_COMPACT) else body
+
+
+def _packed(value: Any, depth: int, is_compact: bool) -> Any:
     kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
     if kind in _SCALARS:
         return value
     name = kind.__name__
     has_parts = kind is tuple or kind is list or RECORDS.get(name) == kind.__module__
     if has_parts and depth < PARTS_DEPTH_MAX:
-        # Most parts are scalars, which are not worth a call each.
-        return [name] + [one if type(one) in _SCALARS else _packed(one, depth + 1) for one in value]
+        if kind is list and is_compact and {*map(type, value)} == {KvRecord}:
+            return ["KvRecords", value]  # a range then needs no Python code for each row
+        parts = [name]
+        for part in value:  # most are scalars, which are not worth a call each
+            parts.append(part if type(part) in _SCALARS else _packed(part, depth + 1, is_compact))
+        return parts
     if kind is Page:
-        return _packed(list(value), depth)
+        return _packed(list(value), depth, is_compact)
     if kind is TakenBack:
         return ["TakenBack", value.pieces]
     if isinstance(value, QuorateError):
+        if is_compact:
+            raise OverflowError("the attributes of an error may have any type of CBOR")
         return _packed_error(value, depth)
     if kind is MarkedValue:
         return ["value", codec.encode_value(value), "marked"]
@@ -97,33 +125,42 @@ def _packed_error(error: QuorateError, depth: int) -> list[Any]:
     if not isinstance(error, AgentError):
         for name in vars(error).keys() & DETAILS:
             with suppress(UsageError):  # send the error even if a detail cannot be encoded
-                details[name] = _packed(getattr(error, name), depth + 1)
+                details[name] = _packed(getattr(error, name), depth + 1, False)
     return ["error", parts, details]
 
 
 def unpack(body: bytes) -> Any:
     """Decode a body that `pack` encoded. Raises `Malformed`."""
     try:
-        return _unpacked(codec.loads(body))
-    except (TypeError, ValueError, LookupError, AttributeError) as error:
+        return _unpacked(_decode(body)[0] if body.startswith(_COMPACT) else codec.loads(body), 0)
+    except (
+        *(TypeError, ValueError, LookupError, AttributeError),
+        *(RecursionError, msgspec.DecodeError),
+    ) as error:
         raise codec.Malformed(f"the body of a frame cannot be read: {error!s:.200}") from error
 
 
-def _unpacked(packed: Any) -> Any:
+def _unpacked(packed: Any, depth: int) -> Any:
     if type(packed) in _SCALARS:
         return packed
-    kind, parts = packed[0], packed[1:]
+    if type(packed) is not list or depth > NESTING_MAX:
+        raise ValueError("a part has no tag, or is nested too deeply")
+    kind, *parts = cast("list[Any]", packed)
     if kind == "value":
         return (codec.decode_marked if parts[1:] else codec.decode_value)(parts[0])
+    if kind == "KvRecords":
+        return list(map(_new_kv_record, parts[0]))
     if kind == "error":
         error = error_of(parts[0])
         for name in parts[1].keys() & DETAILS:
-            setattr(error, name, _unpacked(parts[1][name]))
+            setattr(error, name, _unpacked(parts[1][name], depth + 1))
         return Unsupported(str(error)) if UNSUPPORTED in parts[1] else error
-    made = [part if type(part) in _SCALARS else _unpacked(part) for part in parts]
+    for at, part in enumerate(parts):
+        if type(part) not in _SCALARS:
+            parts[at] = _unpacked(part, depth + 1)
     if kind == "TakenBack":
-        return TakenBack(*made)
-    return made if kind == "list" else tuple(made) if kind == "tuple" else _record(kind)(*made)
+        return TakenBack(*parts)
+    return parts if kind == "list" else tuple(parts) if kind == "tuple" else _record(kind)(*parts)
 
 
 @cache

@@ -9,10 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
-from itertools import count
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext, suppress
 from typing import Any, Final
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
@@ -59,66 +57,98 @@ LEAVE_S: Final = 2.0
 """How long a redirected client with no open write gets to disconnect."""
 NOTICE: Final = frames.Request(frames.CALL, 0, name="a notice")
 """A placeholder request for frames that do not answer a call."""
-PLAIN_PULSE: Final = pack((0,), "a pulse")
-"""The body of a pulse that waits for no revision, and therefore needs no task."""
+PLAIN_PULSES: Final = [pack((0,), "a pulse", is_compact=is_compact) for is_compact in (True, False)]
+"""The bodies of a pulse that waits for no revision, and therefore needs no task."""
+UNTRACED: Final = nullcontext()
+ENDS: Final = {frames.ANSWER: "answered", frames.DROPPED: "no answer was given"}
+"""How the audit log describes a call that ended without an error."""
 
 
 class CallHandler:
     """Serves one client. `on_order(name, result)` is called after each write or forbidden call."""
 
-    def __init__(self, host: Host, role: Role, on_order: Callable[[str, str], None]) -> None:
+    def __init__(
+        self,
+        host: Host,
+        role: Role,
+        on_order: Callable[[str, str], None],
+        protocol: str = frames.PROTOCOL,
+    ) -> None:
+        self._protocol = protocol
+        self._loop = asyncio.get_running_loop()
         self._host = host
         self._role: Role = role
         self._on_order = on_order
         self.client = ConnectedClient(host.runtime.group.clock.monotonic, role)
         self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
-        self._unsent: asyncio.Queue[tuple[bool, int, bytes]] = asyncio.PriorityQueue()
-        """(whether the frame waits its turn, its number, the frame)"""
-        self._deferred: deque[tuple[float, frames.Request, bytes]] = deque()
+        self._unsent: deque[frames.Reply] = deque()
+        self._urgent: deque[frames.Reply] = deque()
+        """Refusals, which do not wait behind the backlog that they report."""
+        self._deferred: deque[tuple[float, frames.Request, frames.Reply]] = deque()
         """(until when it waits, its call, the frame) of each answer that waits for room."""
+        self._frame_queued = asyncio.Event()
         self._frame_taken = Signal(host.runtime.group.own_loop.create_future)
-        self._frame_numbers = count()
         self._backlog = ReplyBacklog(host.runtime.agents.parts.envelopes.links)
         self._now = host.runtime.group.clock.monotonic
         self._sending_since, self._sending_bytes = self._now(), 0
         self._open_bytes = self._unsent_bytes = self._deferred_bytes = 0
-        self._changing: set[asyncio.Task[Any]] = set()
         self._route: list[Any] = []
         self._addresses: list[bytes] | None = None
 
-    def on_frame(self, data: object) -> None:
-        """Handle a frame. Raises `Malformed` or `Overloaded` if the connection must be closed."""
-        request, self.client.heard_at = frames.read_request(data), self._now()
-        open_call = self._open.get(request.id)
+    def on_message(self, data: object) -> int:
+        """Handle a message, and return the number of its frames.
+
+        Raises `Malformed` or `Overloaded` if the connection must be closed.
+        """
+        requests = frames.read_requests(data, self._protocol)
+        self.client.heard_at = self._now()
         if self._unsent_bytes > 2 * UNSENT_BYTES_MAX:
             raise Overloaded("the client does not read its responses")
-        if request.kind == frames.CALL:
-            if open_call is not None:
-                raise Malformed(f"call {request.id} is open already")
-            self._begin(request)
-        elif open_call is not None and request.kind == frames.READ:
-            open_call[0].on_read(request.amount)
-        elif open_call is not None:
-            open_call[0].is_cancelled = True
-            open_call[1].cancel()
+        for request in requests:
+            open_call = self._open.get(request.id)
+            if request.kind == frames.CALL:
+                if open_call is not None:
+                    raise Malformed(f"call {request.id} is open already")
+                self._begin(request)
+            elif open_call is not None and request.kind == frames.READ:
+                open_call[0].on_read(request.amount)
+            elif open_call is not None:
+                self._cancel(*open_call)
+                open_call[0].is_cancelled = True
+        return len(requests)
 
-    async def next_frame(self) -> bytes:
-        """Wait for the next frame to send. Call it as soon as the previous frame was sent."""
+    def _cancel(self, call: Call, task: asyncio.Task[Any]) -> asyncio.Task[Any]:
+        if not call.is_cancelled:  # a task that has not begun will not run, so it cannot end it
+            task.add_done_callback(lambda _: self._end(call, frames.DROPPED, None))
+        task.cancel()
+        return task
+
+    async def next_message(self) -> bytes:
+        """Wait for the next message to send. Call it as soon as the previous one was sent."""
+        is_last = not self._unsent_bytes
         self._backlog.on_sent(
-            self._sending_since, self._now(), self._sending_bytes, is_last=self._unsent.empty()
+            self._sending_since, self._now(), self._sending_bytes, is_last=is_last
         )
-        *_, data = await self._unsent.get()
+        while not self._unsent_bytes:
+            self._frame_queued.clear()
+            await self._frame_queued.wait()
+        batch: list[frames.Reply] = []
+        size_bytes, frames_max = 0, frames.batch_frames_max(self._protocol)
+        for queue in (self._urgent, self._unsent):
+            while queue and len(batch) < frames_max and size_bytes < frames.BATCH_BYTES:
+                batch.append(reply := queue.popleft())
+                size_bytes += len(reply.body) + FRAME_BYTES
         self._frame_taken.notify()
-        self._sending_since, self._sending_bytes = self._now(), len(data) + FRAME_BYTES
-        self._unsent_bytes -= self._sending_bytes
+        self._sending_since, self._sending_bytes = self._now(), size_bytes
+        self._unsent_bytes -= size_bytes
         while self._deferred and self._unsent_bytes <= UNSENT_BYTES_MAX:
             until, request, answer = self._deferred.popleft()
-            self._deferred_bytes -= len(answer)
+            self._deferred_bytes -= len(answer.body)
             if self._now() < until:
                 self._queue(answer)
             else:
                 self._send(frames.DROPPED, request, None)
-        return data
+        return frames.write(batch, self._protocol)
 
     def announce(self, route: list[Any]) -> None:
         """Tell the client this host's release and calls. For `route`, see `frames.route_of`."""
@@ -134,16 +164,16 @@ class CallHandler:
         self._tell_addresses(other_addresses(self._host))
         self._send(frames.LEAVING, NOTICE, float(grace_s))
         await asyncio.sleep(LEAVE_S)
-        if self._changing:
-            await asyncio.wait(self._changing)
-        while not self._unsent.empty():
+        if changing := [task for call, task in self._open.values() if _changes(call.request)]:
+            await asyncio.wait(changing)
+        while self._unsent_bytes:
             await self._frame_taken.wait()
 
-    def send_heartbeat(self, data: bytes, addresses: list[bytes]) -> None:
-        """Send an encoded heartbeat, unless the client is busy and sends pulses anyway."""
+    def send_heartbeat(self, heartbeat: frames.Reply, addresses: list[bytes]) -> None:
+        """Send a heartbeat, unless the client is busy and sends pulses anyway."""
         if not self._open and not self._unsent_bytes:
             self._tell_addresses(addresses)
-            self._queue(data)
+            self._queue(heartbeat)
 
     def _tell_addresses(self, addresses: list[bytes]) -> None:
         """Send the admin addresses of the other members, if they have changed."""
@@ -156,7 +186,7 @@ class CallHandler:
     def _begin(self, request: frames.Request) -> None:
         if request.name == "pulse":
             self._tell_addresses(other_addresses(self._host))
-        if request.name == "pulse" and request.body == PLAIN_PULSE:
+        if request.name == "pulse" and request.body in PLAIN_PULSES:
             with suppress(QuorateError):  # the general path reports the error
                 self._host.check()
                 self._send(frames.ANSWER, request, pulse_answer(self._host, 0))
@@ -177,25 +207,43 @@ class CallHandler:
         if refusal := self._backlog.admit(request, waiting_bytes, self._now()):
             self._send(frames.ERROR, request, refusal, is_urgent=True)
             return
-        send_piece = partial(self._send, frames.PIECE, request)
-        call = Call(self._host, self._role, request, send_piece, self.client)
+        call = Call(self._host, self._role, request, self._send, self.client)
         self.client.calls_total += 1
-        task = start_task(
-            asyncio.get_running_loop(), self._serve(call, request), name=f"client: {request.name}"
-        )
+        task = start_task(self._loop, self._serve(call), name=f"client: {request.name}")
         self._open[request.id] = call, task
         self._open_bytes += len(request.body)
-        if _changes(request):
-            self._changing.add(task)
-        task.add_done_callback(partial(self._on_end, request))
 
-    async def _serve(self, call: Call, request: frames.Request) -> Any:
+    async def _serve(self, call: Call) -> None:
+        request = call.request
+        try:
+            function = self._authorize(request)
+            carried = codec.loads(request.carried) if request.carried else None
+            fingerprints.act_for(carried)
+            with tracing.resumed(carried, "") if carried or tracing.in_use() else UNTRACED:
+                args = checked(function, unpack(request.body), request.name)
+                result = await function(call, *args)
+        except asyncio.CancelledError:
+            self._end(call, frames.DROPPED, None)
+            raise
+        except QuorateError as error:
+            self._end(call, frames.ERROR, error)
+        except Exception:
+            log.exception("the client call %s failed", request.name)
+            text = f"{request.name}: an unexpected error on host {self._host.id!r}; see its log"
+            failure = (OutcomeUnknown if _changes(request) else QuorateError)(text)
+            self._end(call, frames.ERROR, failure)
+        else:
+            self._end(call, frames.ANSWER, result)
+
+    def _authorize(self, request: frames.Request) -> Callable[..., Awaitable[Any]]:
+        """Return the function that serves a call, and put the call's fence into the context."""
         host, name = self._host, request.name
         if name not in CALLS:
             raise Unsupported(f"host {host.id!r} knows no call {name!r}: is its release older?")
         host.check()
         function, changes, role = CALLS[name]
-        demand(role, self._role, f"a change ({name})")
+        if role != self._role:
+            demand(role, self._role, f"a change ({name})")
         if changes and host.runtime.group.is_removed():  # Fail fast, so that the client fails over.
             raise RemovedFromCluster(
                 f"{name}: host {host.id!r} is no longer a member of the cluster"
@@ -205,33 +253,21 @@ class CallHandler:
             if request.fence == LOST:
                 grant.lose("the client has reported that")
             current_fence.set(Fence((grant,), pinned=(grant,)))
-        try:
-            carried = codec.loads(request.carried) if request.carried else None
-            fingerprints.act_for(carried)
-            with tracing.resumed(carried, ""):
-                return await function(call, *checked(function, unpack(request.body), name))
-        except QuorateError:
-            raise
-        except Exception as error:
-            log.exception("the client call %s failed", name)
-            text = f"{name}: an unexpected error on host {host.id!r}; see its log"
-            raise (OutcomeUnknown if changes else QuorateError)(text) from error
+        return function
 
-    def _on_end(self, request: frames.Request, task: asyncio.Task[Any]) -> None:
-        call, _ = self._open.pop(request.id)
-        self._changing.discard(task)
+    def _end(self, call: Call, kind: int, value: object) -> None:
+        """Send the final frame of a call, unless it has had one."""
+        request = call.request
+        if self._open.get(request.id, (None,))[0] is not call:
+            return
+        del self._open[request.id]
         self._open_bytes -= len(request.body)
-        if task.cancelled():
-            kind, value, end = frames.DROPPED, None, "no answer was given"
-        elif (error := task.exception()) is not None:
-            kind, value, end = frames.ERROR, error, type(error).__name__
-        else:
-            kind, value, end = frames.ANSWER, task.result(), "answered"
         try:
             self._send(kind, request, value)
         except QuorateError as unsent:
             self._send(frames.ERROR, request, unsent, always=True)
         if _changes(request) or isinstance(value, Forbidden):
+            end = ENDS.get(kind) or type(value).__name__
             self._on_order(" ".join((request.name, *call.target)), end)
 
     def _send(
@@ -245,7 +281,8 @@ class CallHandler:
     ) -> int:
         """Queue a frame and return its body size, or raise the error to send instead."""
         try:
-            body = pack(value, f"the answer to {request.name}")
+            is_compact = self._protocol == frames.PROTOCOL
+            body = pack(value, f"the answer to {request.name}", is_compact=is_compact)
             waits = self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always
             may_wait = waits and kind != frames.PIECE and _changes(request)
             if waits and not (may_wait and self._deferred_bytes < DEFERRED_BYTES_MAX):
@@ -262,22 +299,22 @@ class CallHandler:
         reply = frames.Reply(kind, request.id, machine.revision, machine.applied_index, body)
         if kind == frames.ANSWER and len(body) > SHORT_BYTES:
             self._backlog.on_large_reply(request.name, len(body))
-        data = frames.write(reply)
         if waits:
-            self._deferred.append((self._now() + request.amount / 1000, request, data))
-            self._deferred_bytes += len(data)
+            self._deferred.append((self._now() + request.amount / 1000, request, reply))
+            self._deferred_bytes += len(body)
         else:
-            self._queue(data, is_urgent=is_urgent)
+            self._queue(reply, is_urgent=is_urgent)
         return len(body)
 
-    def _queue(self, data: bytes, *, is_urgent: bool = False) -> None:
-        self._unsent_bytes += len(data) + FRAME_BYTES
-        self._unsent.put_nowait((not is_urgent, next(self._frame_numbers), data))
+    def _queue(self, reply: frames.Reply, *, is_urgent: bool = False) -> None:
+        if not self._unsent_bytes:
+            self._frame_queued.set()
+        self._unsent_bytes += len(reply.body) + FRAME_BYTES
+        (self._urgent if is_urgent else self._unsent).append(reply)
 
     async def close(self) -> None:
         """Cancel the open calls of a client that has disconnected."""
-        tasks = [task for _, task in self._open.values()]
-        await cancel_and_wait(tasks)
+        await cancel_and_wait([self._cancel(*open_call) for open_call in self._open.values()])
 
 
 def other_addresses(host: Host) -> list[bytes]:

@@ -55,11 +55,11 @@ HEARTBEATS: Final = web.AppKey("heartbeats", Heartbeats)
 async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamResponse:
     ws = web.WebSocketResponse(
         protocols=frames.PROTOCOLS,
-        max_msg_size=frames.FRAME_BYTES_MAX,
+        max_msg_size=frames.MESSAGE_BYTES_MAX,
         receive_timeout=SILENT_S,
         compress=False,
     )
-    if ws.can_prepare(request).protocol is None:
+    if (protocol := ws.can_prepare(request).protocol) is None:
         raise UsageError(
             "this endpoint is for quorate.connect(): it needs a WebSocket with the "
             f"subprotocol {frames.PROTOCOL}"
@@ -79,7 +79,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             trace.order(request, name.partition(" ")[0], f"a client's {name}{with_token}", end)
 
     call.host.check()
-    request_handler = CallHandler(call.host, call.role, on_order)
+    request_handler = CallHandler(call.host, call.role, on_order, protocol)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
     sender = start_task(
         asyncio.get_running_loop(), _send_frames(ws, request_handler), name="client writer"
@@ -108,7 +108,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
             if not frames.is_supported(release := request_handler.client.release):
                 refusal = _too_old(release, call.host.id)
                 trace.refused(request, str(refusal))
-                await _refuse_first_call(ws, refusal)
+                await _refuse_first_call(ws, protocol, refusal)
                 return ws
             request_handler.announce(_route_of(request))
             call.host.survey.clients.on_connected(request_handler.client)
@@ -141,16 +141,19 @@ def _too_old(release: str, host_id: str) -> ConfigError:
     )
 
 
-async def _refuse_first_call(ws: web.WebSocketResponse, refusal: ConfigError) -> None:
+async def _refuse_first_call(
+    ws: web.WebSocketResponse, protocol: str, refusal: ConfigError
+) -> None:
     """Send `refusal` as the answer to the pulse with which every client begins.
 
     A client shows the text of this error and stops connecting. Of an HTTP error, it would show
     only the status.
     """
     async with time_limit(REFUSAL_S):
-        pulse = frames.read_request((await ws.receive()).data)
-        reply = frames.Reply(frames.ERROR, pulse.id, 0, 0, pack(refusal, "a refusal"))
-        await ws.send_bytes(frames.write(reply))
+        body = pack(refusal, "a refusal")
+        for pulse in frames.read_requests((await ws.receive()).data, protocol):
+            reply = frames.Reply(frames.ERROR, pulse.id, 0, 0, body)
+            await ws.send_bytes(frames.write([reply], protocol))
         await ws.receive()  # the client hangs up when it has read the refusal
 
 
@@ -170,15 +173,16 @@ async def _send_away(request: web.Request, request_handler: CallHandler, grace_s
 
 async def _receive_frames(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
     while True:
-        for _ in range(FRAMES_AT_ONCE):
+        handled = 0
+        while handled < FRAMES_AT_ONCE:
             message = await ws.receive()
             if message.type not in (WSMsgType.BINARY, WSMsgType.TEXT):
                 return
-            request_handler.on_frame(message.data)
+            handled += request_handler.on_message(message.data) or 1
         await asyncio.sleep(0)
 
 
 async def _send_frames(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:
     with suppress(OSError):
         while True:
-            await ws.send_bytes(await request_handler.next_frame())
+            await ws.send_bytes(await request_handler.next_message())

@@ -115,7 +115,7 @@ async def read_time(call: Call) -> int:
     return await call.host.runtime.group.read_time_ms(call.left_s)
 
 
-async def read(call: Call, level: str, name: str, raw_args: Any) -> Any:
+async def read(call: Call, level: str, name: str, raw_args: tuple[Any, ...]) -> Any:
     if name not in READS:
         raise Unsupported(f"a client cannot read {name!r:.60}")
     query, namespace_at = READS[name]

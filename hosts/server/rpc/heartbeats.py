@@ -1,6 +1,6 @@
 """Sends heartbeats to a host's idle clients, so that they need not ask whether it still serves.
 
-One timer and one encoded frame serve all clients. A host that cannot serve sends nothing. Its
+One timer and one frame serve all clients. A host that cannot serve sends nothing. Its
 clients then send pulses, and learn the reason from the answers.
 """
 
@@ -22,7 +22,7 @@ HEARTBEAT_S: Final = 0.45
 """Shorter than the time after which a client sends a pulse (`hosts/client/connection.py`)."""
 CLIENTS_AT_ONCE: Final = 128
 """Yield to the event loop after this many clients."""
-BODY: Final = pack(None, "a heartbeat")
+BODY: Final = pack(None, "a heartbeat", is_compact=False)
 
 
 class Heartbeats:
@@ -63,7 +63,6 @@ class Heartbeats:
                 return
             machine, addresses = host.runtime.group.machine, other_addresses(host)
             reply = frames.Reply(frames.HEARTBEAT, 0, machine.revision, machine.applied_index, BODY)
-            data = frames.write(reply)
             for client in clients[start : start + CLIENTS_AT_ONCE]:
-                client.send_heartbeat(data, addresses)
+                client.send_heartbeat(reply, addresses)
             await asyncio.sleep(0)

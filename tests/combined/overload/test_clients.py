@@ -32,17 +32,17 @@ class NarrowClient:
 
     async def carry(self):
         while True:
-            data = await self._handler.next_frame()
+            data = await self._handler.next_message()
             await asyncio.sleep(len(data) / REPLY_BYTES / CAPACITY)  # tidy-ok: virtual time
-            reply = frames.read_reply(data)
-            self._replies.pop(reply.id).set_result(reply)
+            for reply in frames.read_replies(data, frames.PROTOCOL):
+                self._replies.pop(reply.id).set_result(reply)
 
     async def call(self, name, args):
         request = frames.Request(
             frames.CALL, next(self._ids), TIMEOUT_S * 1000, name, pack(args, "")
         )
         arrival = self._replies[request.id] = asyncio.get_running_loop().create_future()
-        self._handler.on_frame(frames.write(request))
+        self._handler.on_message(frames.write([request], frames.PROTOCOL))
         reply = await arrival
         if reply.kind == frames.ERROR:
             raise unpack(reply.body)

@@ -12,6 +12,7 @@ from quorate.hosts.client import frames
 from quorate.hosts.client.values import pack
 from quorate.hosts.server.rpc.connection import CallHandler
 from tests.combined.overload.load import cluster_of
+from tests.hosts.client.frame_support import replies
 
 sleep = asyncio.sleep  # tidy-ok: in virtual time
 printed = []
@@ -192,11 +193,9 @@ async def test_a_clients_flood_is_answered():
         handler = CallHandler(cluster.hosts["a"], "admin", lambda *_: None)
         body = pack((("invoices", "issue", encode_call((), {}, ""), {}, None),), "")
         for id_ in range(1, 1501):
-            handler.on_frame(
-                frames.write(frames.Request(frames.CALL, id_, 5000, "agents.ask", body))
-            )
-        for _ in range(1500):
-            assert frames.read_reply(await handler.next_frame()).kind != frames.ERROR
+            request = frames.Request(frames.CALL, id_, 5000, "agents.ask", body)
+            handler.on_message(frames.write([request], frames.PROTOCOL))
+        assert {reply.kind for reply in await replies(handler, 1500)} == {frames.ANSWER}
 
 
 @pytest.mark.parametrize("hosts", [1, 3])

@@ -8,6 +8,7 @@ import quorate
 from quorate.hosts.client import calls, connection, frames
 from quorate.hosts.server.rpc.connection import CallHandler
 from tests.hosts.client.cluster_support import Shop, connected, scenario, served, signs, until
+from tests.hosts.client.frame_support import replies
 
 pytestmark = pytest.mark.sockets
 
@@ -126,5 +127,5 @@ async def test_a_reply_that_has_waited_for_its_timeout_is_dropped(monkeypatch):
         for id_, timeout_ms in enumerate((60_000, 0, 60_000)):
             request = frames.Request(frames.CALL, id_, timeout_ms, "agents.ask")
             handler._send(frames.ANSWER, request, bytes(20_000))
-        kinds = [frames.read_reply(await handler.next_frame()).kind for _ in range(3)]
+        kinds = [reply.kind for reply in await replies(handler, 3)]
         assert kinds == [frames.ANSWER, frames.DROPPED, frames.ANSWER]

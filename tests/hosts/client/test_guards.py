@@ -20,6 +20,7 @@ from quorate.hosts.client.values import pack, unpack
 from quorate.hosts.server.rpc import connection
 from tests.certificates import dev_certificates
 from tests.hosts.client.cluster_support import PATIENT, connected, hosts, ports, scenario
+from tests.hosts.client.frame_support import replies
 from tests.tidy.source import ROOT
 
 pytestmark = pytest.mark.processes
@@ -44,8 +45,8 @@ GOOD = [
 ]
 
 
-def call(id_: int, name: str, body: bytes) -> bytes:
-    return frames.write(frames.Request(frames.CALL, id_, 1000, name, body))
+def call(id_: int, name: str, body: bytes, protocol: str = frames.PROTOCOL) -> bytes:
+    return frames.write([frames.Request(frames.CALL, id_, 1000, name, body)], protocol)
 
 
 def damaged(rng: random.Random, data: bytes) -> bytes:
@@ -53,16 +54,18 @@ def damaged(rng: random.Random, data: bytes) -> bytes:
     return data[:at] + rng.randbytes(rng.choice((0, 1, 1, 1, 4))) + data[at + 1 :]
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_any_bytes_are_a_frame_or_malformed(seed: int) -> None:
-    rng, ends = random.Random(seed), Counter[str]()
+@pytest.mark.parametrize("protocol", frames.PROTOCOLS)
+def test_any_bytes_are_a_frame_or_malformed(protocol: str) -> None:
+    rng, ends = random.Random(protocol), Counter[str]()
     for _ in range(3000):
         name, args = rng.choice(GOOD)
-        request = call(1, name, pack(args, ""))
-        reply = frames.write(frames.Reply(frames.ANSWER, 1, 2, 3, pack(args, "")))
-        for read, data in ((frames.read_request, request), (frames.read_reply, reply)):
+        body = pack(args, "", is_compact=protocol == frames.PROTOCOL)
+        request = call(1, name, body, protocol)
+        reply = frames.write([frames.Reply(frames.ANSWER, 1, 2, 3, body)], protocol)
+        for read, data in ((frames.read_requests, request), (frames.read_replies, reply)):
             try:
-                unpack(read(damaged(rng, data)).body)
+                for frame in read(damaged(rng, data), protocol):
+                    unpack(frame.body)
                 ends["read"] += 1
             except Malformed:
                 ends["malformed"] += 1
@@ -71,15 +74,15 @@ def test_any_bytes_are_a_frame_or_malformed(seed: int) -> None:
 
 @scenario
 async def test_every_damaged_call_is_answered(caplog: pytest.LogCaptureFixture) -> None:
-    rng, ends = random.Random(0), Counter[int]()
+    rng = random.Random(0)
     async with hosts() as cluster:
         served = connection.CallHandler(cluster.hosts["a"], "admin", lambda *_: None)
         for id_ in range(3000):
             name, args = rng.choice(GOOD)
-            served.on_frame(call(id_, name, damaged(rng, pack(args, ""))))
-        for _ in range(3000):
-            ends[frames.read_reply(await served.next_frame()).kind] += 1
-        assert ends.keys() == {frames.ANSWER, frames.ERROR}
+            body = pack(args, "", is_compact=id_ % 2)
+            served.on_message(call(id_, name, damaged(rng, body)))
+        kinds = {reply.kind for reply in await replies(served, 3000)}
+        assert kinds == {frames.ANSWER, frames.ERROR}
         assert await cluster.hosts["a"].kv.increment("well") == 1
     assert "Traceback" not in caplog.text
 
@@ -123,9 +126,11 @@ async def test_pages_other_protocols_and_other_frames_are_refused() -> None:
                 await http.ws_connect(url, **ours | how)
             assert refused.value.status == status
         async with http.ws_connect(url, **ours, headers={frames.CLIENT_HEADER: "0.4.0 test"}) as ws:
-            assert frames.read_reply(await ws.receive_bytes()).kind == frames.ABOUT
+            [about] = frames.read_replies(await ws.receive_bytes(), ws.protocol)
+            assert about.kind == frames.ABOUT
             await ws.send_bytes(call(1, "stop", pack((), "")))
-            assert "knows no call" in str(unpack(frames.read_reply(await ws.receive_bytes()).body))
+            [refusal] = frames.read_replies(await ws.receive_bytes(), ws.protocol)
+            assert "knows no call" in str(unpack(refusal.body))
             with pytest.raises(quorate.NotCommitted, match="is not accepting clients"):
                 await quorate.connect(ports(cluster), timeout=0.01, silence=60).start()
             await ws.send_str("hello")
@@ -174,7 +179,7 @@ async def test_past_a_limit_a_call_fails_and_the_connection_stays(monkeypatch) -
         monkeypatch.setattr(connection, "UNSENT_BYTES_MAX", 1_500_000)
         unread = connection.CallHandler(host, "admin", lambda *_: None)
         for id_ in range(30):
-            unread.on_frame(call(id_, "group.read", pack(("local", "kv_get", ("k/1", "")), "")))
-        said = [unpack(frames.read_reply(await unread.next_frame()).body) for _ in range(30)]
+            unread.on_message(call(id_, "group.read", pack(("local", "kv_get", ("k/1", "")), "")))
+        said = [unpack(reply.body) for reply in await replies(unread, 30)]
         assert Counter(type(one).__name__ for one in said) == {"KvRecord": 2, "Overloaded": 28}
         assert "too many calls" in str(said[0])

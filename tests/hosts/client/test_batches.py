@@ -1,0 +1,61 @@
+"""The calls of one turn of the event loop share a message, and each keeps its own outcome."""
+
+import asyncio
+from datetime import UTC, datetime
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+import quorate
+from quorate.core.machine import commands
+from quorate.core.machine.records import KvRecord
+from quorate.core.values import codec
+from quorate.hosts.client import frames
+from quorate.hosts.client.values import as_cbor, pack, unpack
+from quorate.hosts.server.rpc.connection import CallHandler
+from tests.hosts.client.cluster_support import connected, scenario
+
+pytestmark = pytest.mark.sockets
+
+SCALARS = st.none() | st.booleans() | st.integers() | st.text() | st.binary()
+LEAVES = SCALARS | st.floats(allow_nan=False) | st.just({"at": datetime(2027, 1, 1, tzinfo=UTC)})
+ROWS = st.lists(st.builds(KvRecord, st.text(), st.binary(), *[st.integers(0, 2**64 - 1)] * 4))
+
+
+@settings(max_examples=60)
+@given(st.recursive(LEAVES | ROWS, lambda parts: st.lists(parts) | st.tuples(parts), max_leaves=6))
+def test_both_encodings_of_a_body_give_the_same_value(value):
+    for is_compact in (True, False):
+        assert repr(unpack(pack(value, "", is_compact=is_compact))) == repr(value)
+
+
+@pytest.mark.parametrize("args", [(), ("k", [1, (b"v", {"a": 1.5})]), (1 << 64,), (-(1 << 63),)])
+def test_a_host_of_the_previous_release_gets_cbor(args):
+    assert as_cbor(pack(args, "")) == pack(args, "", is_compact=False)
+
+
+@pytest.mark.parametrize("depth", [40, 100_000])
+def test_a_deeply_nested_body_is_malformed(depth):
+    with pytest.raises(codec.Malformed):
+        unpack(b"\xdc\0\1" + b"\x92\xa4list" * depth + b"\0")
+
+
+@pytest.mark.parametrize("protocol", frames.PROTOCOLS[:2])
+@scenario
+async def test_a_bad_call_or_value_fails_alone(protocol, monkeypatch):
+    monkeypatch.setattr(frames, "PROTOCOLS", (protocol,))
+    sizes, on_message = [], CallHandler.on_message
+    monkeypatch.setattr(CallHandler, "on_message", lambda *args: sizes.append(on_message(*args)))
+    async with connected() as (host, client):
+        await host.runtime.group.propose(commands.put("k/bad", b"\xff"), 1, 9)
+        reserved = client.kv.namespace("quorate", reserved=True)
+        calls = [client.kv.put(f"k/{number}", number) for number in range(9)]
+        calls.insert(4, reserved.put("k", 1))
+        results = await asyncio.gather(*calls, return_exceptions=True)
+        assert isinstance(results.pop(4), quorate.UsageError)
+        assert sorted(results) == results
+        assert (max(sizes) >= 10) == (protocol == frames.PROTOCOL)
+        *values, bad = (record.value for record in await client.kv.range("k/"))
+        assert values == list(range(9))
+        assert isinstance(bad, quorate.Unreadable)
