@@ -1,8 +1,8 @@
-# The entry point for developers and CI. It needs make and Python 3.11 or later. Everything else is
+# The entry point for developers and CI. It needs make and Python 3.15 or later. Everything else is
 # installed into .venv from the hashed lock file. A stamp file lets later runs skip the installation.
 
-PYTHON ?= $(shell for p in python3.11 python3.12 python3.13 python3.14 python3.15 python3; do \
-	if $$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
+PYTHON ?= $(shell for p in python3.15 python3; do \
+	if $$p -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; \
 	then echo $$p; break; fi; done)
 VENV := .venv
 LOCK := requirements.lock
@@ -19,7 +19,7 @@ OMIT :=
 BY_ONE := --dist load --maxschedchunk 1
 CODE := $(LAYERS) examples tests docs/tools README.md $(wildcard quorate/*.py quorate/*.pyi)
 
-.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-lowest test-replay test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
+.PHONY: help setup demo docs screenshot test test-quick test-rest promtool cpu-times test-python test-frameworks test-live test-computed check check-types check-darwin check-rules soak soak-tests soak-matrix soak-load bench bench-guard stub reference lock clean
 .DEFAULT_GOAL := help
 
 help: ## list the targets
@@ -29,7 +29,7 @@ setup: $(READY) ## create .venv from the lock file (other targets do this automa
 
 # uv installs the lock file several times faster than pip, but does not read pip's configuration.
 $(READY): $(LOCK) pyproject.toml
-	@test -n "$(PYTHON)" || { echo "quorate needs Python 3.11 or later, and none was found. Try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
+	@test -n "$(PYTHON)" || { echo "quorate needs Python 3.15 or later, and none was found. Try: make PYTHON=/path/to/python3.15" >&2; exit 1; }
 	@echo "setting up $(VENV) from $(LOCK) (once, about a minute)"
 	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
 	@awk '/^[^ ]/ { is_uv = /^uv==/ } is_uv' $(LOCK) > $(VENV)/uv-requirement.txt
@@ -64,18 +64,10 @@ promtool: ## unpack promtool from Debian's package, for the tests of the alerts
 cpu-times: $(READY) ## measure the tests again, so that `make test` omits the expensive ones
 	$(MAKE) --no-print-directory check-rules test test-rest PYTEST="$(PYTEST) --record-cpu-times"
 
-# Each Python version gets its own environment, such as .venv-3.14, so .venv is left as it is.
+# Each Python version gets its own environment, such as .venv-3.16, so .venv is left as it is.
 PYTHON_VENV = .venv-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
-test-python: ## run the whole suite on another Python: make test-python PYTHON=/path/to/python3.14
+test-python: ## run the whole suite on another Python: make test-python PYTHON=/path/to/python3.16
 	@$(MAKE) --no-print-directory test test-rest PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
-
-test-lowest: ## run the quick tests with the lowest version of each dependency that pyproject.toml allows
-	@$(MAKE) --no-print-directory test PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)-lowest LOCK=requirements-lowest.lock
-
-test-replay: $(READY) ## test the replay on another Python, and resume the runs of each Python on the other
-	@$(MAKE) --no-print-directory setup PYTHON=$(PYTHON) VENV=$(PYTHON_VENV)
-	$(PYTHON_VENV)/bin/python -m pytest -n 2 -m replay
-	$(PY) -m tests.hosts.runs.other_python $(PYTHON_VENV)/bin/python
 
 test-frameworks: $(READY) ## download the tests of Celery and LangGraph, and run them on quorate (needs redis-server)
 	$(PY) -m tests.suites
@@ -147,12 +139,10 @@ stub: $(READY) ## regenerate quorate/sync.pyi after changing the host or client 
 reference: $(READY) ## regenerate the manual's tables of operations, commands, settings, errors and metrics
 	$(PY) -m tests.readme.reference
 
-COMPILE := $(PY) -m uv pip compile -q --upgrade --universal --generate-hashes --all-extras \
-	--python-version 3.11 --no-header --no-annotate --no-emit-index-url pyproject.toml
-lock: ## upgrade the dependencies in requirements.lock and requirements-lowest.lock
-	$(COMPILE) -o requirements.lock
-	$(COMPILE) --resolution lowest-direct -o requirements-lowest.lock
-	sed -i '1i # Every dependency of every extra, exact and hashed, for all supported Pythons. Made by `make lock`.' requirements*.lock
+lock: ## upgrade the dependencies in requirements.lock
+	$(PY) -m uv pip compile -q --upgrade --universal --generate-hashes --all-extras \
+		--no-header --no-annotate --no-emit-index-url pyproject.toml -o $(LOCK)
+	sed -i '1i # Every dependency of every extra, exact and hashed. Made by `make lock`.' $(LOCK)
 
 clean: ## remove .venv, caches and build output
 	rm -rf $(VENV) .venv-3.* dist build .pytest_cache .ruff_cache .hypothesis runs

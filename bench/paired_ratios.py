@@ -10,17 +10,14 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from statistics import quantiles
-from typing import TypeVar
 
 from quorate.bench.load.closed_loop import Load
 
-Side = TypeVar("Side")
-Result = TypeVar("Result")
 Figure = dict[str, float]
 """A `value`. A ratio also has the quartiles `low` and `high`, and its number of `pairs`."""
 
 
-async def alternate(
+async def alternate[Side, Result](
     sides: Mapping[Side, Callable[[], Awaitable[Result]]], rounds: int, *, warm_up: bool = True
 ) -> dict[Side, list[Result]]:
     """Run one burst of each side per round. Every other round runs them in reverse order.

@@ -36,7 +36,7 @@ async def own(host: quorate.Host | quorate.Client, shard: int, work: Work) -> No
             # With a lease of its own, a lost lock is free as soon as the cluster is reachable.
             async with host.lock(f"shards/{shard}", ttl=10) as lock:
                 await work(shard, lock.token)
-        except (quorate.LockLost, quorate.LeaseExpired, quorate.Unavailable):
+        except quorate.LockLost, quorate.LeaseExpired, quorate.Unavailable:
             await asyncio.sleep(REBALANCE_S)
 
 

@@ -17,12 +17,11 @@ from typing import (
     Protocol,
     Self,
     TypedDict,
+    TypeForm,
     TypeVar,
     Unpack,
     overload,
 )
-
-from typing_extensions import TypeForm
 
 from quorate.consistency.cache.cache_commands import Applied
 from quorate.consistency.cache.options import CacheOptions

@@ -24,7 +24,7 @@ def may_match(expression, markers):
     terms = expression.split(" and ")
     if not all(re.fullmatch(r"(not )?\w+", term) for term in terms):
         return True
-    required = {*GROUPS, "computed", "quick", "replay"}.intersection(terms)
+    required = {*GROUPS, "computed", "quick"}.intersection(terms)
     return required <= markers and not ("not computed" in terms and "computed" in markers)
 
 

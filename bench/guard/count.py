@@ -27,7 +27,7 @@ WARM_WRITES = 128
 class WorkCounter:
     """A context manager that counts the work of the current thread.
 
-    Warm the code up first: Python 3.13 reports a function's steps only from its second traced call.
+    Warm the code up first: Python reports a function's steps only from its second traced call.
     """
 
     def __init__(self) -> None:

@@ -20,7 +20,7 @@ class Casty(PythonPeer):
 
     name = "casty"
     durable = "states in the memory of a majority of three nodes"
-    peer = peer_python.Peer("casty", ("casty==0.30.2", "uvloop>=0.21,<1"), ("3.13", "3.12"))
+    peer = peer_python.Peer("casty", ("casty==0.30.2", "uvloop>=0.21,<1"), ("3.15",))
     synced = False
     drains = True
 

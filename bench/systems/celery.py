@@ -21,7 +21,7 @@ from quorate.bench.systems.quorate_http import AdminGroup
 from quorate.bench.systems.redis import PRIMARY, Redis
 from quorate.core.version import VERSION
 
-PEER = peer_python.Peer("celery", ("celery[redis]==5.7.0",), ("3.11", "3.12", "3.13"))
+PEER = peer_python.Peer("celery", ("celery[redis]==5.7.0",), ("3.15",))
 PROGRAM = Path(__file__).parent.parent / "peers" / "celery_jobs.py"
 CALLERS = tuple(f"caller-{host}" for host in HOSTS)
 START_TIMEOUT_S = 120.0

@@ -18,9 +18,7 @@ class DbosPostgres(postgres.OnPostgres, PythonPeer):
     """Three processes, as quorate has, and the server."""
 
     name = "dbos-postgres"
-    peer = peer_python.Peer(
-        "dbos", ("dbos==3.9.0", "pydantic>=2,<3", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13")
-    )
+    peer = peer_python.Peer("dbos", ("dbos==3.9.0", "pydantic>=2,<3", "uvloop>=0.21,<1"), ("3.15",))
     synced = True
     slow = True
     ops = ("orders",)

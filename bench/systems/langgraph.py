@@ -22,7 +22,7 @@ class LangGraph(PythonPeer):
     peer = peer_python.Peer(
         "langgraph",
         (
-            "langgraph==1.3.6",
+            "langgraph==1.3.7",
             "langgraph-checkpoint-postgres==3.3.0",
             "langgraph-checkpoint-sqlite==3.2.0",
             *("psycopg[binary]", "uvloop>=0.21,<1"),
@@ -30,7 +30,7 @@ class LangGraph(PythonPeer):
             *("pysyncobj==0.3.17", "lmdb>=3,<4", "cbor2>=6.1.1,<7", "msgspec>=0.20,<1"),
             *("aiohttp>=3.14.3,<4", "prometheus-client", "psutil", "cronsim>=2.6,<3", "tzdata"),
         ),
-        ("3.11", "3.12", "3.13", "3.14"),
+        ("3.15",),
     )
     synced = True
     slow = True

@@ -117,7 +117,7 @@ def _asked(python: Path, code: str) -> str:
         done = subprocess.run(
             [str(python), "-c", code], capture_output=True, text=True, timeout=ASK_TIMEOUT_S
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return done.stdout.strip() if done.returncode == 0 else ""
 

@@ -23,7 +23,7 @@ class Ray(PythonPeer):
 
     name = "ray"
     durable = "an actor's state is in its process alone"
-    peer = peer_python.Peer("ray", ("ray==2.60.0", "uvloop>=0.21,<1"), ("3.11", "3.12", "3.13"))
+    peer = peer_python.Peer("ray", ("ray==2.61.0", "uvloop>=0.21,<1"), ("3.14",))
     synced = False
     slow = True
     watched_max_agents = 8

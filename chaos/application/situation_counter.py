@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import ParamSpec
 
 from quorate.chaos.application.call_observer import Call
 from quorate.chaos.virtual.cluster import VirtualCluster
@@ -17,10 +16,8 @@ from quorate.hosts.agents.model.lifecycle import Status
 from quorate.hosts.node.host import Host
 from quorate.hosts.node.runtime.runtime import Runtime
 
-P = ParamSpec("P")
 
-
-def _both(first: Callable[P, None], second: Callable[P, None]) -> Callable[P, None]:
+def _both[**P](first: Callable[P, None], second: Callable[P, None]) -> Callable[P, None]:
     """Combine two listeners, for an event that accepts only one."""
 
     def listener(*args: P.args, **kwargs: P.kwargs) -> None:

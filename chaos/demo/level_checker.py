@@ -183,6 +183,6 @@ def guarantees(record: Record) -> list[Guarantee]:
     for key, label, check in GUARANTEES:
         try:
             results.append(Guarantee(key, label, check(record)))
-        except (KeyError, TypeError, AttributeError, IndexError):
+        except KeyError, TypeError, AttributeError, IndexError:
             results.append(Guarantee(key, label, False))
     return results

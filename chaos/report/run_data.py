@@ -158,7 +158,7 @@ def faults_of(events: Iterable[Mapping[str, Any]], zero_s: float) -> list[Fault]
 def _json_object(text: str) -> dict[str, Any] | None:
     try:
         body: Any = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return cast("dict[str, Any]", body) if isinstance(body, dict) else None
 

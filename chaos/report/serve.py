@@ -171,7 +171,7 @@ def _run(path: Path) -> dict[str, Any]:
         if path.stat().st_size > RUN_BYTES_MAX:
             return {}
         body: Any = json.loads(path.read_text(encoding="utf-8", errors="replace"))
-    except (OSError, ValueError, RecursionError):
+    except OSError, ValueError, RecursionError:
         return {}
     return cast("dict[str, Any]", body) if isinstance(body, dict) else {}
 

@@ -226,7 +226,7 @@ class _World(World):
     machine_class = SharedMachine
 
 
-def run(scenario: Coroutine[Any, Any, T]) -> T:
+def run[T](scenario: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine in virtual time, like `asyncio.run`.
 
     Args:

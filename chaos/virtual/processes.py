@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
-import sys
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
@@ -184,10 +183,7 @@ class Processes:
             is_worker |= frame.f_code in _WORKERS
             if process is None and module.startswith(PRODUCT_MODULES):
                 by_user = False
-                names = frame.f_locals
-                process = self._home(names.get("self"))
-                if sys.version_info < (3, 13):
-                    names.clear()  # a snapshot, which would keep the variables alive
+                process = self._home(frame.f_locals.get("self"))
             frame = frame.f_back
         return process, is_worker, by_user
 

@@ -9,13 +9,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from quorate.chaos.virtual.run import Report
 
 TRIES_MAX = 60
 
-T = TypeVar("T")
 Try = Callable[[tuple[int, ...]], Report]
 
 
@@ -50,7 +48,7 @@ def reduce(broken: Report, count: int, attempt: Try, tries_max: int = TRIES_MAX)
     return ShrinkResult(only, best, tries)
 
 
-def fewest(
+def fewest[T](
     faults: tuple[T, ...], fails: Callable[[tuple[T, ...]], bool], tries_max: int
 ) -> tuple[tuple[T, ...], int]:
     """Return a small part of `faults` for which `fails` holds, and the number of parts tried."""

@@ -65,7 +65,7 @@ class StdlibPatches:
         if not IS_SUPPORTED:
             raise ConfigError(
                 f"virtual time cannot redirect the clocks of Python {sys.version}: use CPython "
-                f"3.11 to 3.{NEWEST_PYTHON[1]}, not free-threaded"
+                f"3.{NEWEST_PYTHON[1]}, not free-threaded"
             )
         if self._is_applied:
             yield

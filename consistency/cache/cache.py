@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeAlias, TypeVar, Unpack
+from typing import Any, TypeVar, Unpack
 
 from quorate.consistency.cache import options as cache_options
 from quorate.consistency.cache.cache_commands import Applied, CacheCommands
@@ -41,13 +41,12 @@ from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.machine import commands
 from quorate.core.structures.dicts import totals
 from quorate.core.system.tasks import end_tasks, shield
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.core.values.typed import D, results
 from quorate.core.values.typed.defaults import own_copy
 
 T = TypeVar("T")
-MaybeAwaitable: TypeAlias = "Awaitable[MaybeAwaitable[T]] | T"
+type MaybeAwaitable[T] = Awaitable[MaybeAwaitable[T]] | T
 """Recursive, because mypy cannot infer `T` from an awaitable for `Awaitable[T] | T`."""
 COMPUTE_S = 60.0
 """Seconds that a computation may take by default."""
@@ -173,7 +172,7 @@ class Cache(PublicApi):
             fn = results.checked(fn, reader, f"cache {self.name!r}, key {key!r:.60}")
         cache_options.check_key(key)
         total_s = seconds + COMPUTE_S if timeout is None else seconds
-        deadline = time_limit(total_s)
+        deadline = asyncio.timeout(total_s)
 
         def on_compute() -> None:
             if timeout is None and not deadline.expired():  # it may have waited for another caller

@@ -128,7 +128,7 @@ def _wanted(one: Any) -> DependencyKey:
         return DependencyKey("", one, None)
     try:
         where, key = one
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         where = key = None
     if isinstance(key, str) and isinstance(where, str):
         return DependencyKey(where, key, None)

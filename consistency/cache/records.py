@@ -105,7 +105,7 @@ def decode(value: Any) -> Entry | Flight | ComputeFailure | None:
             id_, host = row[2:]
             return Flight(id_, host) if isinstance(id_, bytes) else None
         return ComputeFailure(*row[2:]) if row[1] == "x" else None
-    except (IndexError, TypeError, ValueError):
+    except IndexError, TypeError, ValueError:
         return None
 
 

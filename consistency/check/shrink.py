@@ -7,9 +7,7 @@ Input", 2002).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
-T = TypeVar("T")
 TRIES_MAX = 600
 
 
@@ -26,7 +24,7 @@ class ShrinkBudget:
         return self.left >= 0
 
 
-def minimise(
+def minimise[T](
     parts: Sequence[T], fails: Callable[[Sequence[T]], bool], tries: ShrinkBudget | None = None
 ) -> list[T]:
     """Return a failing subsequence of `parts`, which must itself fail.

@@ -111,7 +111,7 @@ class _Counter(DotStore[Entry]):
                 low, length = (0, spans) if type(spans) is int else spans
                 if name != 0:
                     return None
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return None
         if not (type(actor) is type(low) is type(length) is type(above) is int):
             return None

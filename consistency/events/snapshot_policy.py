@@ -58,7 +58,7 @@ def from_row(row: Any) -> Snapshot | None:
         if not good or version.get(strand) != number:
             return None
         return Snapshot(version, (stamp, strand, number), state)
-    except (TypeError, ValueError, AttributeError):
+    except TypeError, ValueError, AttributeError:
         return None
 
 

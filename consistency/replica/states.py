@@ -10,7 +10,7 @@ A register's context dicts are shared and must not be modified in place.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from quorate.consistency.crdt import Crdt, decode
 from quorate.core.structures.tuples import maker
@@ -28,8 +28,6 @@ GROUP = 0
 _HEAD = b"\x83" + codec.dumps(REGISTER)
 """The CBOR header of a three-item array, and its first item, the kind."""
 Vector = dict[int, int]
-
-K = TypeVar("K", int, str)
 
 
 class RegisterEntry(NamedTuple):
@@ -251,12 +249,12 @@ def meet(vectors: Iterable[Vector]) -> Vector:
     return found
 
 
-def covers(vector: Mapping[K, int], other: Mapping[K, int]) -> bool:
+def covers[K: (int, str)](vector: Mapping[K, int], other: Mapping[K, int]) -> bool:
     """Return whether `vector` includes every update of `other`."""
     return all(vector.get(actor, 0) >= seq for actor, seq in other.items())
 
 
-def flat(vector: Mapping[K, int]) -> list[K | int]:
+def flat[K: (int, str)](vector: Mapping[K, int]) -> list[K | int]:
     """Return `[actor, seq, actor, seq, ...]`, sorted by actor."""
     result: list[K | int] = []
     for actor in sorted(vector):

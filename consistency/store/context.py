@@ -44,7 +44,6 @@ from quorate.core.group.signals import MakeFuture, Signal
 from quorate.core.overload_errors import OverloadTimeout
 from quorate.core.structures.prefix_index import PrefixIndex
 from quorate.core.system.tasks import cancel_and_wait, resolve
-from quorate.core.system.timeouts import time_limit
 
 VOLATILE_TURN_UPDATES = 64
 
@@ -453,7 +452,7 @@ class StoreContext(ReplicaHooks):
         writer = self.replica.writer
         writer.waiting_updates += 1
         try:
-            async with time_limit(self.left(until)), self._disk_line:
+            async with asyncio.timeout(self.left(until)), self._disk_line:
                 await self.notification.until(writer.has_room, math.inf)
         except TimeoutError:
             text = f"{writer.unsynced_bytes} bytes are waiting for this host's disk; slow down"

@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from quorate.consistency.store.context import StoreContext
 from quorate.core.errors import NotCommitted, QuorateError, Unavailable
 
-T = TypeVar("T")
 CHECK_EVERY_S: Final = 0.05
 """How often a waiting call checks whether its owner has gone silent."""
 ALL_SILENT_S: Final = 1.0
 """After all owners have been silent for this long, an update that needs none is stored locally."""
 
 
-async def first_answer(
+async def first_answer[T](
     plane: StoreContext, peers: Sequence[str], read: Callable[[str], Awaitable[T]]
 ) -> T:
     """Return the first result of `read(peer)`, which must have a deadline and change nothing.
@@ -69,7 +68,7 @@ async def first_answer(
     raise last
 
 
-async def wait_for_answer(
+async def wait_for_answer[T](
     plane: StoreContext,
     owners: Callable[[], Sequence[str]],
     read: Callable[[str], Awaitable[T]],

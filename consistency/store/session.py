@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Self
 
 from quorate.consistency.replica.states import GROUP
 from quorate.consistency.store.tokens import ACTORS_MAX, Past, check_shape
-from quorate.core.calls.context_manager_errors import needs_async_with
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.coordination.cancel_scope import CancelScope
 from quorate.core.errors import UsageError
@@ -56,8 +55,6 @@ class Session(PublicApi):
             self._unread = check_shape(token)
             if keys.is_ready():
                 self._read()
-
-    __enter__ = needs_async_with("a session")
 
     async def __aenter__(self) -> Self:
         await self.ready()

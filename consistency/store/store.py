@@ -166,7 +166,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
                 began = self._plane.clock.monotonic()
                 try:
                     return direct.strong_receipt(key, await proposed)
-                except (NoQuorum, NotFound):  # not applied: the general path retries or reports it
+                except NoQuorum, NotFound:  # not applied: the general path retries or reports it
                     until = began + self._plane.group.seconds(timeout)
                     options["timeout"] = self._plane.left(until)
         return await self._put(key, data, options)

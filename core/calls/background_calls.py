@@ -16,7 +16,7 @@ from contextvars import ContextVar, Token
 from functools import wraps
 from itertools import count
 from random import Random
-from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, Final, NamedTuple, Protocol, cast
 
 from quorate.core.calls.retry import DELAY_MAX_S, Backoff, OutcomeTracker, backoff_s
 from quorate.core.errors import (
@@ -31,8 +31,6 @@ from quorate.core.overload_errors import RAISED_IN, OverloadTimeout
 from quorate.core.structures.tuples import maker
 from quorate.core.system.fence import current_fence, write_in_flight
 
-R = TypeVar("R")
-F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 Intercept = Callable[[Callable[..., Any], tuple[Any, ...], dict[str, Any]], Awaitable[Any] | None]
 """Takes over a call that reaches `resend`, to make it take effect once, or returns None."""
 BACKOFF_FIRST_S: Final = 0.1
@@ -114,7 +112,7 @@ def forget_earlier_turns() -> None:
     call_context.set(work._replace(gate=None) if isinstance(work, BackgroundWork) else None)
 
 
-async def resend(call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
+async def resend[R](call: Callable[..., Awaitable[R]], /, *args: Any, **options: Any) -> R:
     """Await a call. In background work, repeat it while it is refused for overload or space.
 
     The option `timeout` limits all attempts together. Without it, each has the default timeout, so
@@ -159,7 +157,7 @@ def _may_have_effects(refusal: Unavailable) -> bool:
     return refusal.outcome != "not_applied" or RAISED_IN in vars(refusal)
 
 
-def resends_refusals(method: F) -> F:
+def resends_refusals[F: Callable[..., Awaitable[Any]]](method: F) -> F:
     """Apply `resend` to a method. The hottest methods call it themselves, to save this frame."""
 
     @wraps(method)
@@ -171,7 +169,7 @@ def resends_refusals(method: F) -> F:
     return cast(F, call)
 
 
-async def until_answered(
+async def until_answered[R](
     call: Callable[[], Awaitable[R]],
     *,
     has_timeout: bool = False,

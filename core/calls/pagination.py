@@ -53,7 +53,7 @@ class PageBudget:
         return self._left_bytes >= 0 or self._rows == 1
 
 
-def cut(
+def cut[T](
     rows: Iterable[T],
     limit: int,
     bytes_max: int | None = None,
@@ -125,7 +125,7 @@ def too_long(method: str, loop: str = "`async for`") -> LimitExceeded:
     )
 
 
-def append_page(
+def append_page[T](
     whole: Page[T],
     page: Page[T],
     budget: PageBudget,
@@ -222,7 +222,7 @@ class Pages(Coroutine[Any, Any, Page[T]]):
         return True  # asyncio tests its truth value
 
 
-def paged(
+def paged[T](
     read: Callable[[str, int], Awaitable[Sequence[T]]],
     after: str,
     limit: int | None,
@@ -238,6 +238,6 @@ def paged(
     return Pages(page, after, limit, method)
 
 
-def following(rows: Sequence[T], limit: int, key: Callable[[T], str]) -> str | None:
+def following[T](rows: Sequence[T], limit: int, key: Callable[[T], str]) -> str | None:
     """Return the `after` of the next page. A full page is assumed to have a successor."""
     return key(rows[-1]) if len(rows) >= limit else None

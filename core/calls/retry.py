@@ -296,7 +296,7 @@ def retry_of(given: Retry | int | None) -> Retry | None:
     return given if given is None or isinstance(given, Retry) else Retry(given)
 
 
-async def _repeated(
+async def _repeated[R](
     retry: Retry,
     attempt: Callable[[float], Awaitable[R]],
     repeats: Callable[[Exception], bool],

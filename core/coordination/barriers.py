@@ -36,7 +36,6 @@ from quorate.core.errors import (
 from quorate.core.group.watch import Watch
 from quorate.core.machine import argument_checks
 from quorate.core.machine.limits import TXN_OPS_MAX
-from quorate.core.system.timeouts import time_limit
 
 T = TypeVar("T")
 PARTIES_MAX: Final = 1024
@@ -112,7 +111,7 @@ class Barrier:
             argument_checks.text("party", party, PARTY_BYTES_MAX)
         with OutcomeTracker() as outcome:
             try:
-                async with time_limit(
+                async with asyncio.timeout(
                     None if timeout is None else self._transport.seconds(timeout)
                 ):
                     while (place := await self._attend(party, outcome)) is None:

@@ -35,7 +35,6 @@ from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import ElectionRecord, LockRecord
 from quorate.core.system.fence import ENDED, LOST, Grant, add_grant, remove_grant
 from quorate.core.system.tasks import resolve, shield
-from quorate.core.system.timeouts import time_limit
 
 T = TypeVar("T")
 Release = asyncio.Task[results.Result | None]
@@ -263,7 +262,7 @@ class Claim:
 
     async def _take_or_withdraw(self, outcome: OutcomeTracker) -> None:
         try:
-            async with time_limit(self._timeout or None):
+            async with asyncio.timeout(self._timeout or None):
                 await self._take(outcome)
         except BaseException as error:
             release = self._give_up()

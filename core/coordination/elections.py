@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any, Generic, NamedTuple, Unpack
 
-from quorate.core.calls.context_manager_errors import needs_async_with
 from quorate.core.coordination.claims import Claim, Claims
 from quorate.core.coordination.holders import Holder, holding
 from quorate.core.coordination.kv import Level
@@ -61,8 +60,6 @@ class Leadership(Claim):
     def term(self) -> int:
         """The fencing token of this leadership, or 0 while not leading."""
         return self._token
-
-    __enter__ = needs_async_with("a campaign")
 
     async def __aenter__(self) -> Leadership:
         await self._enter()

@@ -6,6 +6,7 @@ row that must expire is attached to a lease that is never renewed.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from math import ceil
@@ -27,7 +28,6 @@ from quorate.core.group.watch import Watch
 from quorate.core.machine import argument_checks, commands, results
 from quorate.core.machine.commands import Command
 from quorate.core.machine.machine import Machine
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 
 LIMITS: Final = "quorate.limits"
@@ -111,7 +111,7 @@ class Rows:
     async def wait_changed(self, seconds: float) -> None:
         """Wait up to `seconds` for a change since the last read."""
         with suppress(TimeoutError, Compacted):
-            async with time_limit(seconds):
+            async with asyncio.timeout(seconds):
                 await self.watch().take_page()
 
     def put(self, part: str, *fields: Any, lease: int = 0) -> Command:

@@ -13,7 +13,6 @@ from typing import Final
 from quorate.core.errors import QuorateError, Timeout
 from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import argument_checks
-from quorate.core.system.timeouts import time_limit
 
 BLOCK_NUMBERS_MAX: Final = 1_000_000_000
 
@@ -50,7 +49,7 @@ class Numbers:
         if self._is_used_up():
             seconds = self._transport.seconds(timeout)
             try:
-                async with time_limit(seconds), self._fetching:
+                async with asyncio.timeout(seconds), self._fetching:
                     while self._is_used_up():
                         await self._fetch(seconds)
             except TimeoutError as error:

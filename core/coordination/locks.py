@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.core.calls.context_manager_errors import needs_async_with
 from quorate.core.coordination.claims import Claim
 from quorate.core.coordination.holders import Holder
 from quorate.core.coordination.kv import Level
@@ -53,8 +52,6 @@ class Lock(Claim):
         The token grows with every grant of the lock. Simultaneous holders can have the same token.
         """
         return self._token
-
-    __enter__ = needs_async_with("a lock or semaphore")
 
     async def __aenter__(self) -> Lock:
         await self._enter()

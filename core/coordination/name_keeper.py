@@ -17,7 +17,6 @@ import asyncio
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
-from os.path import commonprefix
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
@@ -37,8 +36,8 @@ from quorate.core.group.transport import GroupTransport
 from quorate.core.machine import commands, results
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event, Registration
+from quorate.core.structures.prefix_index import common_prefix
 from quorate.core.system.tasks import resolve, retrieve_error
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry.error_logging import log
 
 HOLDERS: Final = "quorate-holders"
@@ -230,7 +229,7 @@ class NameKeeper:
         if not self.names:
             self._watched_prefix = None
             await self._group.own_loop.create_future()
-        self._watched_prefix = commonprefix([*self.names])  # noqa: RUF071 - not paths
+        self._watched_prefix = common_prefix(self.names)
         changes = self._group.watch("name", self._watched_prefix, None, None)
         names: Collection[str] = self.names
         while names:
@@ -243,7 +242,7 @@ class NameKeeper:
             names = ()
             with suppress(TimeoutError):
                 # A name that stays taken is reported again.
-                async with time_limit(self._leases.session_ttl_s if self._insists else None):
+                async with asyncio.timeout(self._leases.session_ttl_s if self._insists else None):
                     while self.names and not names:
                         names = self._changed(await changes.take_page())
 

@@ -34,7 +34,6 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.large_values import hash_reference
 from quorate.core.system.fence import current_fence, fenced_by
 from quorate.core.system.tasks import resolve
-from quorate.core.system.timeouts import time_limit
 
 SHARED_UPDATES_MAX: Final = 256
 CHAIN_BYTES_MAX: Final = 256 * 1024
@@ -216,7 +215,7 @@ async def update(
     return await write_in_turn(group, target, writer, modify, timeout)
 
 
-async def write_in_turn(
+async def write_in_turn[R_co](
     group: GroupTransport,
     target: UpdateTarget,
     writer: KeyWriter[R_co],
@@ -260,7 +259,7 @@ async def _serve(queue: _KeyQueue) -> None:
                     waiter.outcome.set_result(None)
                     queue.turn_ended = waiter.ended
             with suppress(TimeoutError):  # an upload or a backoff must not block shared writes
-                async with time_limit(interval_s):
+                async with asyncio.timeout(interval_s):
                     await queue.turn_ended.wait()
             batch = [waiter for waiter in queue.shared[:SHARED_UPDATES_MAX] if waiter.is_waiting()]
             del queue.shared[:SHARED_UPDATES_MAX]
@@ -345,7 +344,7 @@ class _UpdateChain:
         writes = [first]
         for position, (before, link) in enumerate(pairwise(self._links), 1):
             writes.append(writer.link(base, position, before.value, link.value, left_s))
-        settling = map(self._settle, self._links, writes)
+        settling = map(self._settle, self._links, writes, strict=False)
         outcome, *_ = await asyncio.gather(*settling, return_exceptions=True)
         if isinstance(outcome, BaseException):
             self._first_link_error = outcome

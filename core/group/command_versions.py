@@ -24,7 +24,6 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.downgrade import downgrade
 from quorate.core.machine.machine import Machine
 from quorate.core.system.clock import Clock
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.core.version import (
     COMMAND_VERSION,
@@ -211,7 +210,7 @@ class CommandVersions:
     async def wait_for_switch(self, version: int, timeout_s: float) -> bool:
         """Return whether the leader switches to `version` in time. Raises `Stopped`."""
         with suppress(TimeoutError):
-            async with time_limit(timeout_s):
+            async with asyncio.timeout(timeout_s):
                 while self._group.machine.command_version < version:
                     self._group.check_running()
                     await self.switched.wait()

@@ -11,8 +11,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from quorate.core.system.timeouts import time_limit
-
 APART_FIRST_S: Final = 10.0
 APART_GROWTH_RATIO: Final = 6
 APART_MAX_S: Final = 600.0
@@ -59,7 +57,7 @@ class CrashIsolation:
             self._left.clear()
             wake_at = min(until, max(self._until.values())) + TIMER_SLACK_S
             with suppress(TimeoutError):
-                async with time_limit(wake_at - asyncio.get_running_loop().time()):
+                async with asyncio.timeout(wake_at - asyncio.get_running_loop().time()):
                     await self._left.wait()
 
     def on_next_leave(self, listener: Callable[[], object]) -> float:

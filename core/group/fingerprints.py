@@ -76,7 +76,7 @@ class Attempt:
 current_attempt: Final = ContextVar[Attempt | None]("quorate_attempt", default=None)
 
 
-def read_listing(
+def read_listing[R](
     handle: object, arguments: object, read: Callable[[], Awaitable[R]]
 ) -> Awaitable[R]:
     """Read several keys or events. A run's body may loop over them, so it records the result."""

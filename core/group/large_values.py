@@ -32,7 +32,6 @@ from quorate.core.machine.large_values import chunk_keys, is_reference, referenc
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import KvRecord
 from quorate.core.system.clock import Clock
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry.error_logging import PersistentErrors
 from quorate.core.values import codec
 
@@ -132,7 +131,7 @@ async def _slot(
     slots: asyncio.Semaphore, seconds: float | None, late: Unavailable
 ) -> AsyncGenerator[None]:
     try:
-        async with time_limit(seconds):
+        async with asyncio.timeout(seconds):
             await slots.acquire()
     except TimeoutError:
         raise late from None

@@ -122,7 +122,7 @@ class LoopGuard:
         self._loop.call_soon_threadsafe(act)
 
 
-def fail_soon(future: asyncio.Future[T], refusal: Exception) -> asyncio.Future[T]:
+def fail_soon[T](future: asyncio.Future[T], refusal: Exception) -> asyncio.Future[T]:
     """Fail `future` in the next iteration of its loop, unless it is done by then, and return it.
 
     A refusal that was raised at once would let a caller that retries in a loop block the event
@@ -138,7 +138,7 @@ def _fail(future: asyncio.Future[Any], error: Exception) -> None:
         future.set_exception(error)
 
 
-def complete(done: Future[T], act: Callable[[], T]) -> None:
+def complete[T](done: Future[T], act: Callable[[], T]) -> None:
     """Give a future the result or error of `act`, unless it was cancelled."""
     if done.set_running_or_notify_cancel():
         try:

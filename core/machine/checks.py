@@ -74,7 +74,7 @@ def plain_puts(commands: list[list[Any]], op: int) -> bool:
         for ns in {*spaces}:
             check([0, op, ns, min(keys), value, *map(min, stamps), conditions[0]])
         check([0, op, "", longest, value, *map(max, stamps), conditions[0]])
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False
     return sequences == tuple(range(sequences[0], sequences[0] + len(commands)))
 

@@ -53,7 +53,7 @@ class ClaimChecks:
                 is_election, lease, name_bytes, owner_bytes = _HEAD.unpack_from(fence, start)
                 middle = start + _HEAD.size + name_bytes
                 name = fence[start + _HEAD.size : middle].decode()
-            except (struct.error, UnicodeDecodeError):
+            except struct.error, UnicodeDecodeError:
                 return False
             start = middle + owner_bytes
             if not self._tables[bool(is_election)].is_held(name, lease, fence[middle:start]):

@@ -359,7 +359,7 @@ def decode_batch(data: bytes) -> Batch | None:
     """
     try:
         version, session, ack_low, commands, *more = codec.loads(data)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return _unreadable(data)
     if type(version) is not int or version < 1:
         return None

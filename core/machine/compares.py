@@ -90,7 +90,7 @@ def _is_same(first: Any, second: Any) -> bool:
         are_alike = first.keys() == second.keys()
         return are_alike and all(_is_same(part, second[key]) for key, part in first.items())
     if first.__class__ is list and second.__class__ is list:
-        return len(first) == len(second) and all(map(_is_same, first, second))
+        return len(first) == len(second) and all(map(_is_same, first, second, strict=False))
     return first == second or (first != first and second != second)
 
 

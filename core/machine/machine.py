@@ -297,7 +297,7 @@ class Machine(MachineReads):
                     op = command[1]
                     try:
                         checks[op](command)
-                    except (ValueError, TypeError):
+                    except ValueError, TypeError:
                         result = MALFORMED
                     else:
                         result = handlers[op](command)
@@ -404,7 +404,7 @@ class Machine(MachineReads):
             return None
         try:
             CHECKS[ops.OPEN_SESSION](command)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return None
         return self._sessions.open(session_id, command[2], self._fx.index)
 

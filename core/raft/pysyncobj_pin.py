@@ -45,7 +45,7 @@ def source_sha256() -> str | None:
         digest.update(module.__name__.encode())
         try:
             digest.update(inspect.getsource(module).encode())
-        except (OSError, TypeError):  # compiled, or frozen into a program
+        except OSError, TypeError:  # compiled, or frozen into a program
             return None
     return digest.hexdigest()
 

@@ -205,7 +205,7 @@ class SnapshotReceiver:
             return
         try:
             next_offset = self._take(snapshot, message["offset"], message["data"])
-        except (UsageError, StorageFull):
+        except UsageError, StorageFull:
             self._prepared(snapshot, None, None)
             return
         self._answer(snapshot, "receiving", next_offset)

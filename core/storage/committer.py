@@ -11,7 +11,6 @@ import operator
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeAlias
 
 import lmdb
 
@@ -20,8 +19,8 @@ from quorate.core.storage.io_thread import IoThread
 from quorate.core.storage.lmdb_errors import reason_of
 from quorate.core.system import platform
 
-Transaction: TypeAlias = "lmdb.Transaction[bytes]"
-Reply: TypeAlias = "Callable[[BaseException | None, Transaction | None], object]"
+type Transaction = lmdb.Transaction[bytes]
+type Reply = Callable[[BaseException | None, Transaction | None], object]
 """Called with the commit's error or None, and the next transaction or None."""
 
 

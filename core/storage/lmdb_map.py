@@ -103,6 +103,6 @@ def _has_addresses(count_bytes: int) -> bool:
     flags = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | getattr(mmap, "MAP_NORESERVE", 0)
     try:
         mmap.mmap(-1, count_bytes, flags=flags, prot=mmap.PROT_READ).close()
-    except (OSError, OverflowError, ValueError):
+    except OSError, OverflowError, ValueError:
         return False
     return True

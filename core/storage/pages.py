@@ -147,7 +147,10 @@ class Pages:
                     self._is_misled |= depth > 1 or bool(
                         self._record(keys[at], values[at], seed)[0]
                     )
-                _require(low <= keys[0] and all(map(lt, keys, ends)), "its keys are out of order")
+                _require(
+                    low <= keys[0] and all(map(lt, keys, ends, strict=False)),
+                    "its keys are out of order",
+                )
             except _UNREADABLE as error:
                 self._bad_pages.append(number)
                 yield b"", f"page {number} is unreadable ({error})"

@@ -6,6 +6,8 @@ of prefixes.
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from itertools import takewhile
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
@@ -54,3 +56,9 @@ class PrefixIndex(Generic[T]):
 
     def all(self) -> list[T]:
         return [item for found in self._by_prefix.values() for item in found]
+
+
+def common_prefix(keys: Collection[str]) -> str:
+    """Return the longest prefix that all keys have."""
+    pairs = zip(min(keys, default=""), max(keys, default=""), strict=False)
+    return "".join(first for first, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))

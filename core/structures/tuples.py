@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
-
-T = TypeVar("T", bound=tuple[Any, ...])
+from typing import Any
 
 
-def maker(kind: type[T]) -> Callable[[tuple[Any, ...]], T]:
+def maker[T: tuple[Any, ...]](kind: type[T]) -> Callable[[tuple[Any, ...]], T]:
     """Return a factory that takes a tuple of all fields and skips the Python-level constructor."""
     return partial(tuple.__new__, kind)  # pyright: ignore[reportUnknownMemberType]

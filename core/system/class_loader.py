@@ -7,14 +7,12 @@ from __future__ import annotations
 
 import inspect
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.core.errors import UnknownClass
 
-T = TypeVar("T")
 
-
-def load_class(path: str, base: type[T], base_name: str) -> type[T]:
+def load_class[T](path: str, base: type[T], base_name: str) -> type[T]:
     """Import "module:Class", which must be a subclass of `base`. Raises `UnknownClass`."""
     module, _, name = path.partition(":")
     if not module or not name:

@@ -20,12 +20,10 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from contextvars import ContextVar
 from functools import wraps
 from threading import get_ident
-from typing import Any, Final, Literal, Protocol, TypeVar, cast
+from typing import Any, Final, Literal, Protocol, cast
 
 from quorate.core.errors import LockLost, Timeout
-from quorate.core.system.timeouts import time_limit
 
-F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 LOST: Final = b"\0"
 """Replaces the claims of a fence whose holder knows of a loss. It is never held."""
 ENDED: Final = "its lease expired or was revoked"
@@ -205,7 +203,7 @@ class Fence:
         assert grant is not None
         until = now() + timeout_s
         with suppress(TimeoutError):
-            async with time_limit(timeout_s):
+            async with asyncio.timeout(timeout_s):
                 await grant.wait_while(lambda: grant.state == "releasing")
         if (left_s := until - now()) <= 0 or grant.state == "releasing":
             raise Timeout(f"the release of {grant.what} is not confirmed yet. Nothing was written")
@@ -307,7 +305,7 @@ class _WriteInFlight:
             current_fence.reset(self._token)
 
 
-def unfenced(method: F) -> F:
+def unfenced[F: Callable[..., Awaitable[Any]]](method: F) -> F:
     """Run a method without its caller's fence, because its writes are the library's own."""
 
     @wraps(method)

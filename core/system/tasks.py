@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Awaitable, Collection, Coroutine, Iterable
 from contextlib import suppress
 from contextvars import Context, copy_context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from quorate.core.system.fence import current_fence
 
-T = TypeVar("T")
 
-
-def start_task(
+def start_task[T](
     loop: asyncio.AbstractEventLoop,
     work: Coroutine[Any, Any, T],
     *,
@@ -100,15 +97,16 @@ def _close(coroutine: Any) -> None:
 
 
 # --------------------------------------------------------------------------------------------------
-# `asyncio.shield` with the same behaviour on every supported Python.
-#
-# On Python 3.14, `asyncio.shield` logs an error whenever the shielded task fails after a waiter was
-# cancelled, even if another waiter handles the exception. That is routine here: several callers
-# share one task, and any of them may time out.
+# Shields work from cancellation.
 
 
-def shield_without_logging(awaitable: Awaitable[T]) -> asyncio.Future[T]:
-    """Shield an awaitable as `asyncio.shield` does before Python 3.14."""
+def shield[T](awaitable: Awaitable[T]) -> asyncio.Future[T]:
+    """Return a future with the outcome of an awaitable. Cancelling it leaves the awaitable running.
+
+    `asyncio.shield` logs an error if the awaitable fails after a waiter was cancelled, even if
+    another waiter handles it. That is routine here: several callers share one task, and any of them
+    may time out.
+    """
     inner = asyncio.ensure_future(awaitable)
     if inner.done():
         return inner
@@ -130,11 +128,7 @@ def shield_without_logging(awaitable: Awaitable[T]) -> asyncio.Future[T]:
     return outer
 
 
-shield: Final = shield_without_logging if sys.version_info >= (3, 14) else asyncio.shield
-"""Returns a future with the outcome of an awaitable. Cancelling it leaves the awaitable running."""
-
-
-async def run_to_completion(work: Awaitable[T]) -> T:
+async def run_to_completion[T](work: Awaitable[T]) -> T:
     """Finish `work` even if cancelled once, and then propagate the cancellation."""
     task = asyncio.ensure_future(work)
     try:

@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 SLICE_ITEMS_MAX: Final = 256
 
 
-def in_slices(
+def in_slices[T](
     loop: asyncio.AbstractEventLoop,
     items: deque[T],
     action: Callable[[T], None],

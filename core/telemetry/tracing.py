@@ -185,7 +185,7 @@ def resumed(carried: Carried, what: str) -> AbstractContextManager[object]:
 @contextmanager
 def handling(
     carried: object, what: str, kind: str, about: Callable[[], dict[str, str]]
-) -> Generator[Span | None, None, None]:
+) -> Generator[Span | None]:
     """Like `resumed`, but with a span kind and span attributes."""
     id_, parent, state, values = _read(carried)
     tokens = [correlation_id.set(id_)]

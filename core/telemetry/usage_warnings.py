@@ -59,7 +59,7 @@ def check_untyped_read(value: object, default: object, what: str) -> None:
 def _is_member_value(enum: Any, value: Any) -> bool:
     try:
         enum(tuple(cast("list[object]", value)) if isinstance(value, list) else value)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False
     return True
 

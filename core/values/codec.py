@@ -216,7 +216,7 @@ def _encode_converted(value: object, depth_max: int, keeps_unset: bool) -> bytes
         # Each item takes at least a byte.
         if (conversion.is_exact and len(data) <= VALUE_ITEMS_MAX) or fits(plain, depth_max - 1):
             return data
-    except (UsageError, UnicodeEncodeError):
+    except UsageError, UnicodeEncodeError:
         check_value(conversion.convert_inexact(value), depth_max)  # this names the invalid part
         raise
     if not fits(plain, depth_max):
@@ -255,7 +255,7 @@ def decode_value(data: bytes | bytearray | memoryview) -> Any:
     if _is_one_scalar(data):
         try:
             return _cbor_loads(data)
-        except (cbor2.CBORError, ValueError):
+        except cbor2.CBORError, ValueError:
             pass  # `loads` reports the error below
     try:
         return loads(data, depth_max=READ_DEPTH_MAX, semantic=_USUAL)

@@ -299,7 +299,7 @@ def accept_pending(
     for _ in range(ACCEPTS_PER_TURN_MAX):
         try:
             yield listening.accept()
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         except ConnectionAbortedError:
             continue

@@ -1,6 +1,6 @@
 """A cluster's own certificate authority (CA). It does no file I/O.
 
-Its certificates pass the strict RFC 5280 checks that Python's default context makes from 3.13 on.
+Its certificates pass the strict RFC 5280 checks that Python's default context makes.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Authority:
     def has_signed(self, certificate: x509.Certificate) -> bool:
         try:
             certificate.verify_directly_issued_by(self.certificate)
-        except (ValueError, TypeError, InvalidSignature):
+        except ValueError, TypeError, InvalidSignature:
             return False
         return True
 

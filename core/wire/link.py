@@ -17,7 +17,6 @@ from typing import Final
 
 from quorate.core.calls.retry import backoff_s
 from quorate.core.system.tasks import cancel_and_wait, shield, start_task
-from quorate.core.system.timeouts import time_limit
 from quorate.core.wire import outbound
 from quorate.core.wire.address import parse
 from quorate.core.wire.dialler import Resolver
@@ -212,7 +211,7 @@ class Link:
             jitter = 1 - self.shared.rng.random()
             delay_s = backoff_s(self._attempt, limits.backoff_min_s, limits.backoff_max_s, jitter)
             with suppress(TimeoutError):
-                async with time_limit(delay_s):
+                async with asyncio.timeout(delay_s):
                     await self._wake.wait()
 
     async def _once(self) -> None:
@@ -240,7 +239,7 @@ class Link:
     async def _dial(self, address: str, connection: OutboundConnection) -> None:
         seconds = self.shared.limits.dial_deadline_s
         try:
-            async with time_limit(seconds) as self._dialling:
+            async with asyncio.timeout(seconds) as self._dialling:
                 await outbound.connect(address, self._resolver, connection, self.shared)
         except TimeoutError:
             hint = self._resolver.timeout_hint(parse(address)[0])

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, Protocol, cast
 
-from quorate.core.system.timeouts import time_limit
 from quorate.core.wire import address as addresses
 from quorate.core.wire.dialler import Resolver, open_socket
 from quorate.core.wire.frames import FROM_ACCEPTOR, Decoder, Kind, ProtocolError, frame, number_of
@@ -254,7 +253,7 @@ async def who_is_at(address: str, shared: MeshState) -> str:
     """Return the ID that the host at this numeric address reports. Raises `OSError`."""
     question = _Question(shared)
     try:
-        async with time_limit(shared.limits.handshake_deadline_s):
+        async with asyncio.timeout(shared.limits.handshake_deadline_s):
             await connect(address, Resolver(), question, shared)
             await question.over.wait()
     finally:

@@ -1,5 +1,5 @@
 # Build from the repository root: docker build -f examples/operate/Dockerfile -t quorate .
-FROM python:3.13-slim AS host
+FROM python:3.15-slim AS host
 RUN --mount=target=/source pip install --no-cache-dir "/source[fast,cli]"
 RUN useradd --uid 7400 --user-group quorate && install -d -m 700 -o quorate -g quorate /data
 USER 7400:7400

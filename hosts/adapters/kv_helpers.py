@@ -47,7 +47,7 @@ def after_writes(has_written: object = True) -> OutcomeTracker:
     return OutcomeTracker(may_be_applied=bool(has_written))
 
 
-def transactions(
+def transactions[T](
     rows: Iterable[T],
     size_bytes: Callable[[T], int],
     rows_max: int = TXN_WRITES_MAX,

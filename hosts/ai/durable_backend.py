@@ -126,7 +126,7 @@ _place: ContextVar[_Place] = ContextVar("quorate_ai_place")
 
 
 @contextmanager
-def _at(place: _Place) -> Generator[None, None, None]:
+def _at(place: _Place) -> Generator[None]:
     token = _place.set(place)
     try:
         yield
@@ -428,7 +428,7 @@ class DurableAgent(WrapperAgent[D, R]):
         self._limits_wait = limits_wait and retry is TRIES  # the program's own policy wins
 
     @asynccontextmanager
-    async def iter(self, *args: Any, **given: Any) -> AsyncGenerator[Any, None]:
+    async def iter(self, *args: Any, **given: Any) -> AsyncGenerator[Any]:
         """Start an agent run. All of the agent's run methods call this one."""
         run = current_run.get()
         if run is None:
@@ -451,7 +451,7 @@ class DurableAgent(WrapperAgent[D, R]):
                 yield kept
 
 
-def durable(
+def durable[D, R](
     agent: AbstractAgent[D, R],
     *,
     stream: bool = False,

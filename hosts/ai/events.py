@@ -6,6 +6,7 @@ is not stored. It comes from the run itself, so it exists however the answer end
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import dataclass, fields
@@ -14,7 +15,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, get_args
 from pydantic_core import from_json
 
 from quorate.core.errors import QuorateError, UsageError
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.ai.values import Reply, Usage
 from quorate.hosts.runs.result_metadata import note_of, with_note
@@ -215,7 +215,7 @@ class ChatEvents(AsyncIterator[ChatEvent]):
     async def _end(self, why: Exception) -> End:
         """Return how the answer ended. Raises `why` if it is the reader that failed."""
         try:
-            async with time_limit(END_S if isinstance(why, QuorateError) else None):
+            async with asyncio.timeout(END_S if isinstance(why, QuorateError) else None):
                 reply = await self._run
         except (QuorateError, TimeoutError) as error:
             with suppress(QuorateError):  # a client has a status only if the error is the run's

@@ -123,7 +123,7 @@ class StandIn:
             body = await request.json()
             content: Any = body["messages"][-1]["content"]
             question = content if isinstance(content, str) else content[-1].get("text", "")
-        except (ValueError, LookupError, TypeError, AttributeError):
+        except ValueError, LookupError, TypeError, AttributeError:
             return _refusal(400)
         self.requests.append(RecordedRequest(request.headers.get("Idempotency-Key", ""), body))
         if self._on_request is not None:

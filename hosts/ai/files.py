@@ -142,7 +142,7 @@ def reference(item: object) -> File | None:
     metadata: Any = item.metadata if isinstance(item, TextContent) else None
     try:
         return _FILE.validate_python(metadata[MARK]) if metadata else None
-    except (LookupError, TypeError, ValidationError):
+    except LookupError, TypeError, ValidationError:
         return None
 
 

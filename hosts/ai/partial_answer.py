@@ -135,7 +135,7 @@ class Draft(AbstractCapability[Any]):
         self._results[key] = self._unreturned[key]
         try:
             result = await handler(args)
-        except (ApprovalRequired, CallDeferred):
+        except ApprovalRequired, CallDeferred:
             self._results.pop(key, None)
             raise
         except Exception as error:
@@ -160,7 +160,7 @@ class Draft(AbstractCapability[Any]):
         recorded = await self._run_body(call.tool_call_id, body)
         try:
             result = _returned(tool_result(recorded))
-        except (ApprovalRequired, CallDeferred):
+        except ApprovalRequired, CallDeferred:
             result = NOT_RUN
         except (ModelRetry, ToolFailed) as error:
             result = _Result(error.message, "failed")

@@ -17,7 +17,6 @@ from typing import Any, Final
 from pydantic_ai.exceptions import ModelTimeoutError
 from pydantic_ai.models import ModelRequestContext
 
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.ai.private_api import HTTP_CLIENT_PATHS
 from quorate.hosts.ai.stream_errors import models_in
 
@@ -88,7 +87,7 @@ class StreamTimeout:
                         hooks := attrgetter(path)(model).event_hooks["response"]
                     ):
                         hooks.append(_on_response)
-        deadline, token = time_limit(None), current_timeout.set(self)
+        deadline, token = asyncio.timeout(None), current_timeout.set(self)
         self._has_output = False
         self._limit_s = self._other_limit_s
         self._check(deadline, -1)

@@ -342,7 +342,7 @@ class Agents(PublicApi):
             what, args, timeout = BUILT_IN, cls.as_args(self._classes, args), timeout or START_S
         try:
             args = dict(args or {})
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise UsageError(
                 f"args= must be a dict, which the agent reads as self.args, not {args!r:.60}"
             ) from None

@@ -6,7 +6,6 @@ from abc import ABC, abstractmethod
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, Unpack
 
-from quorate.core.calls.context_manager_errors import needs_async_with
 from quorate.core.coordination.barriers import Barrier
 from quorate.core.coordination.claims import WAIT_S, Claims
 from quorate.core.coordination.elections import Election
@@ -476,8 +475,6 @@ class Client(ABC):
 
         The call does not raise if the host or client has already stopped.
         """
-
-    __enter__ = needs_async_with("a host or client")
 
     async def __aenter__(self) -> Self:
         await self.start()

@@ -57,7 +57,7 @@ class IgnoredArgsCheck:
     async def _ask(self, key: tuple[str, int], args: Mapping[str, Any], advice: str) -> None:
         try:
             unused = await self._proxy_of(key[0]).unused_args(args)
-        except (AgentNotFound, Unavailable):
+        except AgentNotFound, Unavailable:
             self._checked.discard(key)  # another caller may still start it with other args
             return
         except QuorateError:

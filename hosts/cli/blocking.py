@@ -10,12 +10,10 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-def run_without_loop(main: Coroutine[Any, Any, T]) -> T:
+def run_without_loop[T](main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends, and return its result."""
     try:
         main.send(None)
@@ -24,7 +22,7 @@ def run_without_loop(main: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("this command needs an event loop: see WITH_LOOP in main.py")
 
 
-async def beside(work: Callable[[], T], timeout_s: float) -> T:
+async def beside[T](work: Callable[[], T], timeout_s: float) -> T:
     """Run `work()` in a thread, and return its result or raise its error.
 
     Raises `TimeoutError` after `timeout_s`; the work may then still be running.
@@ -54,7 +52,7 @@ async def pause(seconds: float) -> None:
 async def _wait(over: threading.Event, timeout_s: float) -> None:
     try:
         loop = sys.modules["asyncio"].get_running_loop()
-    except (KeyError, RuntimeError):
+    except KeyError, RuntimeError:
         loop = None
     try:
         if loop is None:

@@ -77,7 +77,7 @@ def _columns() -> int:
         return int(given)
     try:
         return os.get_terminal_size().columns or 80
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 80
 
 

@@ -221,7 +221,7 @@ class RemoteGroupConsumer(Consumers):
             answer = await self._link.change(
                 "topic.round", CALL_S, tuple(self._which), options, state
             )
-        except (UsageError, Forbidden):
+        except UsageError, Forbidden:
             raise
         except QuorateError:
             self._groups.generations[self._which] += 1

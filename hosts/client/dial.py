@@ -33,7 +33,6 @@ from quorate.core.errors import (
     Unsupported,
 )
 from quorate.core.system import platform
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import typed
 from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
@@ -242,7 +241,7 @@ class Connection:
     async def close(self) -> None:
         """Close the connection within `CLOSE_S`, even if the host does not respond."""
         with suppress(OSError):
-            async with time_limit(CLOSE_S):
+            async with asyncio.timeout(CLOSE_S):
                 await self._ws.close()
 
 
@@ -316,7 +315,7 @@ class Dialler:
                 witness = await self._search(revision, or_cut_off=False)
                 cleanup.push_async_callback(witness.close)
                 while present.silent.is_set():
-                    async with time_limit(self.silence_s):
+                    async with asyncio.timeout(self.silence_s):
                         answer = await witness.ask(
                             "group.has_lost", self.silence_s, present.host_id
                         )
@@ -345,7 +344,7 @@ class Dialler:
         for content in (False, True) if or_cut_off else (False,):
             for address in (one for one in addresses if one not in failed):
                 try:
-                    async with time_limit(self.silence_s):
+                    async with asyncio.timeout(self.silence_s):
                         found = await self._greeted(address, revision)
                 except (OSError, UnicodeError, aiohttp.ClientError, QuorateError) as error:
                     failed[address] = self._explain(address, error)
@@ -380,7 +379,7 @@ class Dialler:
                 found.append(address)
                 continue
             try:
-                async with time_limit(self.silence_s):
+                async with asyncio.timeout(self.silence_s):
                     ips = await self._resolver.resolve(address.name)
                 found += [address._replace(ip=ip) for ip in ips]
             except OSError as error:

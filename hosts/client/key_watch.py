@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from os.path import commonprefix
 from typing import cast
 
 from quorate.core.coordination.kv import KV
+from quorate.core.structures.prefix_index import common_prefix
 from quorate.hosts.client.subscriptions import RemoteStream
 from quorate.hosts.client.transport import RemoteTransport, RemoteWatch
 
@@ -15,7 +15,7 @@ class KeyWatch(RemoteWatch):
 
     def __init__(self, kv: KV, keys: list[str], after: int | None = None) -> None:
         transport, namespace = cast(RemoteTransport, kv._group), kv._ns  # pyright: ignore[reportPrivateUsage]
-        prefix = commonprefix(keys)  # noqa: RUF071 (keys are not paths)
+        prefix = common_prefix(keys)
         super().__init__(transport, "kv", prefix, namespace=namespace, first=after)
         self._pages = RemoteStream(
             transport.link, "group.watch_keys", prefix, namespace, keys, cursor=self._next

@@ -22,7 +22,6 @@ from quorate.core.errors import (
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View, put_outcome
@@ -70,12 +69,12 @@ class RemoteJobs:
             try:
                 rows = list(map(tuple, consumers))
                 await self._link.read("jobs.announce", CALL_S, registry.process, rows)
-            except (Unavailable, Overloaded):
+            except Unavailable, Overloaded:
                 again_s = ANNOUNCE_AGAIN_S
             except QuorateError:  # such as for a token that only reads
                 again_s = None
             with suppress(TimeoutError):
-                async with time_limit(again_s):
+                async with asyncio.timeout(again_s):
                     await self._is_outdated.wait()
 
     async def _change(self, name: str, left_s: float, *args: Any) -> Any:

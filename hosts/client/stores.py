@@ -29,7 +29,6 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import typed
 from quorate.core.values.value_checks import check_size
 from quorate.hosts.client.connection import NEW_GROUP
@@ -76,7 +75,7 @@ class RemoteSession(Session):
         now = self._transport.link.loop.time
         until = now() + timeout_s
         try:
-            async with time_limit(timeout_s):
+            async with asyncio.timeout(timeout_s):
                 await self._turn.acquire()
         except TimeoutError:
             raise Timeout(

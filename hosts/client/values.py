@@ -63,7 +63,7 @@ PARTS_DEPTH_MAX: Final = 12
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 UNSUPPORTED: Final = "unsupported"
 """The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
-NESTING_MAX: Final = 32
+READ_DEPTH_MAX: Final = 32
 _COMPACT: Final = b"\xdc\0\1"
 """Starts a body in MessagePack, as the header of a list of one item. No CBOR starts like this."""
 _encode = msgspec.msgpack.Encoder().encode
@@ -76,7 +76,7 @@ def pack(value: object, what: str, *, is_compact: bool = True) -> bytes:
     try:
         parts = _packed(value, 0, is_compact)
         body = _COMPACT + _encode(parts) if is_compact else codec.dumps(parts)
-    except (OverflowError, UnicodeError):
+    except OverflowError, UnicodeError:
         body = codec.dumps(_packed(value, 0, False))
     if len(body) > BODY_BYTES_MAX:
         raise LimitExceeded(
@@ -143,7 +143,7 @@ def unpack(body: bytes) -> Any:
 def _unpacked(packed: Any, depth: int) -> Any:
     if type(packed) in _SCALARS:
         return packed
-    if type(packed) is not list or depth > NESTING_MAX:
+    if type(packed) is not list or depth > READ_DEPTH_MAX:
         raise ValueError("a part has no tag, or is nested too deeply")
     kind, *parts = cast("list[Any]", packed)
     if kind == "value":

@@ -44,7 +44,6 @@ from quorate.core.raft.members import Configuration
 from quorate.core.system.fence import unfenced
 from quorate.core.system.forks import keep_loop_from_children, tell_children
 from quorate.core.system.tasks import resolve, run_to_completion, shield, start_task
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values.typed import UNTYPED, TypeForm, V
 from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.api.agent import Agent
@@ -360,7 +359,7 @@ class Host(Client, PublicApi):
         `look` is called again whenever the leader or the membership changes.
         """
         with suppress(TimeoutError):
-            async with time_limit(max(0.0, timeout_s)):
+            async with asyncio.timeout(max(0.0, timeout_s)):
                 while (result := look()) is None:
                     self.check()
                     await self.runtime.changes.wait()
@@ -784,7 +783,7 @@ class Host(Client, PublicApi):
         self.check()
         self.runtime.own_loop.check()
         try:
-            async with time_limit(timeout):
+            async with asyncio.timeout(timeout):
                 made = await self.runtime.folder.make_snapshot()
         except TimeoutError as error:
             if isinstance(error, QuorateError):
@@ -883,7 +882,7 @@ class Host(Client, PublicApi):
         if self._admin is not None:
             admin, self._admin = self._admin, None
             with suppress(Exception):  # whatever the admin server does, the host stops
-                async with time_limit(ADMIN_CLOSE_S):
+                async with asyncio.timeout(ADMIN_CLOSE_S):
                     await admin.close()
         try:
             if runtime is not None:

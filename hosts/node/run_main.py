@@ -38,7 +38,7 @@ MORE_S: Final = 10.0
 log = logging.getLogger("quorate")
 
 
-def run(main: Coroutine[Any, Any, R]) -> R:
+def run[R](main: Coroutine[Any, Any, R]) -> R:
     """Run a coroutine like `asyncio.run`, and then stop the hosts that are still running.
 
     The event loop is uvloop if that is installed. SIGTERM lets running jobs and topic handlers

@@ -5,13 +5,13 @@ Each wait ends at its own limit or at the end of its phase, whichever comes firs
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from quorate.core.errors import QuorateError
 from quorate.core.system.tasks import start_task
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.model.departure import Phase
 from quorate.hosts.node.membership.members import TRANSFER
 from quorate.hosts.node.runtime.runtime import Runtime
@@ -24,7 +24,7 @@ REQUEST_S: Final = 1.0
 @asynccontextmanager
 async def _at_most(seconds: float) -> AsyncGenerator[None]:
     with suppress(TimeoutError):
-        async with time_limit(seconds):
+        async with asyncio.timeout(seconds):
             yield
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from argparse import Namespace
 from collections.abc import Iterable
@@ -125,13 +126,10 @@ async def list_agents(call: Call, request: ListAgents) -> dict[str, Any]:
 
     Without a majority, the list is this host's copy, which may be stale.
     """
-    import asyncio
-
-    from quorate.core.system.timeouts import time_limit
 
     wanted: dict[str, Any] = msgspec.structs.asdict(request) | {"limit": PAGE_AGENTS}
     with suppress(QuorateError, TimeoutError):  # Without a majority, use the local copy.
-        async with time_limit(UP_TO_DATE_S):
+        async with asyncio.timeout(UP_TO_DATE_S):
             await call.host.agents.list(limit=1)
     found: list[dict[str, Any]] = []
     while len(found) <= request.limit:

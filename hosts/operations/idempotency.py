@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.hosts.operations.call import Call
 
-T = TypeVar("T", int, bool)
 
-
-async def unless_finished(call: Call, thing: str, work: Callable[..., Awaitable[T]]) -> T:
+async def unless_finished[T: (int, bool)](
+    call: Call, thing: str, work: Callable[..., Awaitable[T]]
+) -> T:
     """Return `work(timeout=)`, or the result of a finished request with the same ID on `thing`.
 
     A request that did not finish runs again, so `work` must be safe to repeat.

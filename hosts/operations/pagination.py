@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
@@ -11,8 +11,6 @@ from quorate.core.calls.pagination import PageBudget, cut
 
 LIST_BYTES_MAX: Final = 4 << 20
 """The size limit for the rows of one page, measured before JSON encoding."""
-
-T = TypeVar("T")
 
 
 class Page(Struct, kw_only=True):
@@ -34,7 +32,7 @@ def budget(limit: int) -> PageBudget:
     return PageBudget(limit, LIST_BYTES_MAX)
 
 
-def fitting(rows: Iterable[T], limit: int) -> tuple[list[T], bool]:
+def fitting[T](rows: Iterable[T], limit: int) -> tuple[list[T], bool]:
     """Return the rows that fit into one response, and whether any were omitted."""
     return cut(rows, limit, LIST_BYTES_MAX)
 

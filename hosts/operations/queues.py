@@ -5,6 +5,7 @@ A worker finishes a job with the token that it got on taking the job, through an
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
@@ -611,14 +612,13 @@ async def take(call: Call, request: TakeJob) -> Taken:
     counts only after the first extension.
     """
 
-    from quorate.core.system.timeouts import time_limit
     from quorate.hosts.queues.queue import hand_back_for_http, take_for_http
 
     queue = call.host.queue(request.name)
     registry = call.host.survey.clients.over_http
     try:
         with registry.taking(queue.name, 0, wait=request.wait):
-            async with time_limit(call.timeout):
+            async with asyncio.timeout(call.timeout):
                 job = await take_for_http(
                     queue, request.ttl, confirm=request.confirm, wait=request.wait
                 )

@@ -10,7 +10,6 @@ import math
 from contextlib import suppress
 
 from quorate.core.group.crash_suspect_lock import CrashIsolation
-from quorate.core.system.timeouts import time_limit
 
 
 class IsolationSlot:
@@ -79,7 +78,7 @@ class Isolation:
         # The extra millisecond keeps a timer that fires early from causing a busy loop.
         self._changed.clear()
         with suppress(TimeoutError):
-            async with time_limit(None if timeout_s == math.inf else timeout_s + 0.001):
+            async with asyncio.timeout(None if timeout_s == math.inf else timeout_s + 0.001):
                 await self._changed.wait()
 
 

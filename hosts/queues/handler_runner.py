@@ -25,7 +25,6 @@ from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.core.machine.large_values import REFERENCE_BYTES, is_reference
 from quorate.core.system.tasks import resolve, start_task
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry import tracing
 from quorate.core.telemetry.error_logging import Cause
 from quorate.core.values import typed
@@ -405,7 +404,7 @@ class Worker:
 
 
 async def _call_within(timeout_s: float, fn: Callable[[Any], Any], value: Any) -> Any:
-    limit = time_limit(timeout_s)
+    limit = asyncio.timeout(timeout_s)
     try:
         async with limit:
             return await call_function(fn, value)

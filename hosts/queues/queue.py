@@ -718,7 +718,7 @@ async def retry_failed_for_http(queue: Queue[V], revision: int, *, timeout: floa
                 await jobs.retry(timeout, queue.name, job.id, "", revision)
         except LockLost:
             raise
-        except (NotFound, Refused):  # somebody else has retried or deleted it
+        except NotFound, Refused:  # somebody else has retried or deleted it
             return False
         return True
 

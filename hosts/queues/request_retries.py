@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from quorate.core.calls.retry import Backoff, OutcomeTracker
 from quorate.core.errors import RemovedFromCluster, Stopped, StorageFailed
 from quorate.core.telemetry.error_logging import PersistentErrors
 
-T = TypeVar("T")
 AGAIN_S: Final = 0.1
 
 
-async def with_retries(
+async def with_retries[T](
     error_log: PersistentErrors, what: str, attempt: Callable[[], Awaitable[T]]
 ) -> T:
     """Repeat `attempt` until the cluster answers, or until this host or client has stopped.

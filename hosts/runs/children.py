@@ -19,7 +19,6 @@ from quorate.core.errors import Fenced, NotFound, RunStarted, Unavailable
 from quorate.core.group.fingerprints import UNKNOWN_CALLER
 from quorate.core.machine import commands, results
 from quorate.core.system.tasks import retrieve_error, shield, start_task
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.guaranteed_tells import start_recipient
@@ -361,7 +360,7 @@ class Children:
         if job is not None:
             job.waits_until_ms = lambda: until_ms if self._will_wake(link.child) else None
         try:
-            async with time_limit(timeout_s and (until_ms - self.journal.now_ms()) / 1000):
+            async with asyncio.timeout(timeout_s and (until_ms - self.journal.now_ms()) / 1000):
                 with waiting_for(link.child):
                     await self.wait_ended(link.child)
         except TimeoutError:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from itertools import chain, takewhile
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 from quorate.core.errors import Compacted
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from quorate.core.machine.machine import Machine
     from quorate.core.machine.records import Event
 
-T = TypeVar("T")
 REMEMBERED_RUNS_MAX: Final = 10_000
 REMEMBERED_STEPS_MIN: Final = 20
 """A shorter journal is counted each time."""
@@ -31,7 +30,7 @@ _steps: Final = WeakKeyDictionary["Group", dict[str, tuple[int, int]]]()
 """Run -> (a revision, its steps at that revision)."""
 
 
-def _remember(counts: dict[str, T], id_: str, count: T) -> None:
+def _remember[T](counts: dict[str, T], id_: str, count: T) -> None:
     if len(counts) >= REMEMBERED_RUNS_MAX:
         counts.clear()
     counts[id_] = count

@@ -121,7 +121,7 @@ class RunExecution:
         belong_to(self.activation)
         try:
             await self._to_its_end()
-        except (Fenced, Stopped, JournalChanged):
+        except Fenced, Stopped, JournalChanged:
             pass  # another execution continues the run
         except asyncio.CancelledError:
             self._stop()

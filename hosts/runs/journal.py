@@ -280,7 +280,7 @@ class Journal:
             except Fenced:
                 if activation.epoch == epoch:  # otherwise this host has kept the agent
                     raise
-            except (Stopped, UsageError):
+            except Stopped, UsageError:
                 raise
             except QuorateError as error:
                 error_log.failed(self._recording, error, is_pending=lambda: activation.alive)
@@ -324,7 +324,7 @@ class Journal:
             _, _, answer = await self._group.propose(command, size_bytes, KEEP_TRY_S)
             error_log.succeeded(self._recording)
             return bool(results.raise_for(answer, f"run {self.id!r}")[1])
-        except (Stopped, UsageError):
+        except Stopped, UsageError:
             raise
         except QuorateError as error:
             error_log.failed(self._recording, error, is_pending=lambda: activation.alive)

@@ -21,7 +21,6 @@ from quorate.core.machine import commands, results
 from quorate.core.machine.watches import changed_keys
 from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.system.clock import NO_TIMER, Timer
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry.tracing import capture
 from quorate.core.telemetry.usage_warnings import warn_once
 from quorate.core.values import codec
@@ -326,7 +325,7 @@ class LocalRuns(Deliveries):
             )
         records = (runner.keep_interruption(job, why) for job, runner in steps)
         with suppress(TimeoutError):  # the timeline must not keep the agent here
-            async with time_limit(RECORD_S):
+            async with asyncio.timeout(RECORD_S):
                 await asyncio.gather(*records, return_exceptions=True)
 
     def has(self, activation: Activation) -> bool:
@@ -455,7 +454,7 @@ class LocalRuns(Deliveries):
         """Remove an ended run from the open runs. If that fails, the leader does it later."""
         if may_wait:  # otherwise the caller's next start would queue behind this sync
             with suppress(TimeoutError):
-                async with time_limit(CLOSE_WITHIN_S):
+                async with asyncio.timeout(CLOSE_WITHIN_S):
                     await self._starting.wait()
         machine = self._group.machine
         record = machine.kv_get(open_key(name, id_), OPEN_RUNS)

@@ -554,7 +554,7 @@ async def refresh_positions(group: Group, runs: list[Run[Any]]) -> None:
         run._reported = positions.get(run.id), valid_until  # pyright: ignore[reportPrivateUsage]
 
 
-def require_etag(run: Run[R], etag: str) -> Run[R]:
+def require_etag[R](run: Run[R], etag: str) -> Run[R]:
     """Make `cancel` and `retry` of a new handle raise `Refused` if the run has another `etag`."""
     run._etag = etag  # pyright: ignore[reportPrivateUsage]
     return run

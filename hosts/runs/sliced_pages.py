@@ -13,7 +13,7 @@ Slices = Generator[None, None, Page[T]]
 """Reads a page, and yields whenever other tasks should run."""
 
 
-def read_at_once(slices: Slices[T]) -> Page[T]:
+def read_at_once[T](slices: Slices[T]) -> Page[T]:
     """Read a page without a pause, so that it shows one moment."""
     try:
         while True:
@@ -22,7 +22,7 @@ def read_at_once(slices: Slices[T]) -> Page[T]:
         return end.value
 
 
-async def read_in_slices(slices: Slices[T]) -> Page[T]:
+async def read_in_slices[T](slices: Slices[T]) -> Page[T]:
     """Read a page, and let other tasks run between the slices."""
     try:
         while True:

@@ -15,7 +15,6 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.model.departure import Departure, Phase
 from quorate.hosts.agents.model.turn import current_turn
@@ -133,7 +132,7 @@ class StepGate(Generic[Step, Runner]):
     async def wait_finished(self, agent: str, until: float) -> None:
         """Wait until no step of an agent runs, until the monotonic time, or until `hurry`."""
         with suppress(TimeoutError):
-            async with time_limit(until - self._group.clock.monotonic()):
+            async with asyncio.timeout(until - self._group.clock.monotonic()):
                 while self.delays(agent, until):
                     await self._finished.setdefault(agent, asyncio.Event()).wait()
 

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Token
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.background_calls import begin_background, end_background
 from quorate.core.calls.retry_policy import after_failure, retry_after_s
@@ -27,7 +27,6 @@ from quorate.core.errors import (
 from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.system.tasks import resolve, shield
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry import tracing
 from quorate.core.values.typed import Reader
 from quorate.core.values.typed.results import check_result
@@ -72,7 +71,6 @@ if TYPE_CHECKING:
     from quorate.hosts.agents.activation.crashes import Guard
     from quorate.hosts.runs.journal import Journal
 
-T = TypeVar("T")
 AGAIN_S: Final = 0.1
 KEPT_ATTEMPTS_MAX: Final = 10
 """How many failed attempts of a step its timeline shows."""
@@ -282,7 +280,7 @@ class StepRunner:
                 outcome, first = first, None
                 value = _value_of(outcome) if outcome else await call_in_task(self.attempt, job)
                 failure = None
-            except (GeneratorExit, KeyboardInterrupt):
+            except GeneratorExit, KeyboardInterrupt:
                 raise
             except BaseException as error:
                 self._check_here()
@@ -441,7 +439,7 @@ class StepRunner:
         self, job: RunningStep, id_: str, attempt: IdempotentAttempt, work: Coroutine[Any, Any, Any]
     ) -> Any:
         name, timeout_s = job.name, job.call.timeout_s
-        what, limit = f"step {name.partition('/')[0]}", time_limit(timeout_s)
+        what, limit = f"step {name.partition('/')[0]}", asyncio.timeout(timeout_s)
         try:
             with (
                 working(self._activation, what, tracing.capture(), id_, "internal"),
@@ -546,7 +544,9 @@ class StepRunner:
             raise Fenced(f"run {self._journal.id!r}: its agent left this host")
 
 
-async def _stoppable(job: RunningStep, stop: Callable[[], object] | None, work: Awaitable[T]) -> T:
+async def _stoppable[T](
+    job: RunningStep, stop: Callable[[], object] | None, work: Awaitable[T]
+) -> T:
     if stop is None:
         return await work
     job.stop = stop

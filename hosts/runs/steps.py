@@ -17,8 +17,6 @@ from typing import (
     NamedTuple,
     NoReturn,
     Protocol,
-    TypeVar,
-    TypeVarTuple,
     overload,
 )
 
@@ -30,9 +28,6 @@ from quorate.core.values.value_checks import zero_if_passed
 if TYPE_CHECKING:
     from quorate.hosts.agents.model.hooks import OnCancel
     from quorate.hosts.runs.output import EventChannel
-
-R = TypeVar("R")
-Ts = TypeVarTuple("Ts")
 
 
 class StepCall(NamedTuple):
@@ -124,7 +119,7 @@ def _check_wait(what: str, given: object) -> float | None:
 
 
 @overload
-async def step(
+async def step[*Ts, R](
     name: str,
     fn: Callable[[*Ts], Awaitable[R]],
     *args: *Ts,
@@ -135,7 +130,7 @@ async def step(
     on_cancel: OnCancel | None = None,
 ) -> R: ...
 @overload
-async def step(
+async def step[*Ts, R](
     name: str,
     fn: Callable[[*Ts], R],
     *args: *Ts,

@@ -8,6 +8,7 @@ error in a write. Writes and refusals are logged through `AuditLog`.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
@@ -18,7 +19,6 @@ from urllib.parse import unquote
 from aiohttp import web
 
 from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
-from quorate.core.system.timeouts import time_limit
 from quorate.core.wire.address import is_loopback
 from quorate.hosts.node.host import Host
 from quorate.hosts.operations.cluster import admin_address_of
@@ -122,7 +122,7 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
             request[OPERATION_TIMEOUT_S] = operation.timeout_s
             serve = partial(idempotency.checked, request, operation, handler)
             seconds = timeout_s(request)
-            async with time_limit(seconds + GRACE_S):
+            async with asyncio.timeout(seconds + GRACE_S):
                 if request.method in SAFE:
                     return await request.app[RESPONSES].admit(serve, seconds)
                 with _counted(request, operation):

@@ -17,7 +17,6 @@ from aiohttp import web
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import Overloaded
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.server.listener import HttpConnection
 
 READS_BYTES_MAX = 128 << 20
@@ -54,7 +53,7 @@ class ResponseBudget:
             return response
         del response  # a waiting read must hold no memory
         with suppress(TimeoutError):
-            async with time_limit(until - monotonic()), self._queue:
+            async with asyncio.timeout(until - monotonic()), self._queue:
                 while not self._make_room(size_bytes, READS_BYTES_MAX, STALLED_S):  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
                 return await read()

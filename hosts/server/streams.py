@@ -13,7 +13,6 @@ from aiohttp import web
 
 from quorate.core.calls.retry import Backoff
 from quorate.core.errors import Compacted, Overloaded, QuorateError, UsageError
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.node.backup.create import BackupJob
 from quorate.hosts.operations import agents
@@ -56,7 +55,7 @@ WATCHES: web.AppKey[set[asyncio.Future[None]]] = web.AppKey("watches")
 
 
 async def send_events(
-    request: web.Request, events: AsyncGenerator[bytes, None], greeting: str, first_id: str = ""
+    request: web.Request, events: AsyncGenerator[bytes], greeting: str, first_id: str = ""
 ) -> web.StreamResponse:
     """Send `first_id`, then `events` as formatted by `encode_event`. Raises `Overloaded`."""
     async with aclosing(events):
@@ -93,7 +92,7 @@ async def send_events(
 
 async def _send(
     write: Callable[[bytes], Awaitable[None]],
-    events: AsyncGenerator[bytes, None],
+    events: AsyncGenerator[bytes],
     gone: asyncio.Future[Any],
 ) -> None:
     waiting = asyncio.ensure_future(anext(events))
@@ -168,7 +167,7 @@ async def call_agent(
 
 async def _pieces(
     call: Call, request: agents.CallAgent, after: int, timeout: float | None
-) -> AsyncGenerator[Any, None]:
+) -> AsyncGenerator[Any]:
     """Yield the result's items. `timeout` applies to each; None uses the method's own."""
     proxy = agents.proxy_for(call.host, request.name, request.method).options(
         timeout=timeout,
@@ -185,9 +184,7 @@ async def _pieces(
             yield piece
 
 
-async def _events(
-    piece: Any, pieces: AsyncGenerator[Any, None], after: int
-) -> AsyncGenerator[bytes, None]:
+async def _events(piece: Any, pieces: AsyncGenerator[Any], after: int) -> AsyncGenerator[bytes]:
     async with aclosing(pieces):
         while piece is not END:
             after += 1
@@ -203,7 +200,7 @@ async def _events(
 async def watch_run(http: web.Request, call: Call, request: FollowRun) -> web.StreamResponse:
     after, run = last_number(http), await find(call, request)
 
-    async def events() -> AsyncGenerator[bytes, None]:
+    async def events() -> AsyncGenerator[bytes]:
         async for one in run.watch(after=after):
             error = None if one.error is None else str(one.error)
             step = {"step": one.step, "at": one.at, "value": to_json(one.value), "error": error}
@@ -217,7 +214,7 @@ async def run_output(http: web.Request, call: Call, request: FollowPieces) -> we
     after, run = last_number(http), await find(call, request)
     stream = run.pieces(after=after, channel=request.channel)
 
-    async def events() -> AsyncGenerator[bytes, None]:
+    async def events() -> AsyncGenerator[bytes]:
         async for piece in stream:
             yield encode_piece(piece, stream.cursor)
         yield encode_event("end", to_json(await described(run)))
@@ -235,7 +232,7 @@ async def watch_topic(http: web.Request, call: Call, request: WatchTopic) -> web
         await call.host.runtime.group.read_point("local", call.timeout)
     messages = call.host.topic(request.name).watch(request.pattern, after=after)
 
-    async def events() -> AsyncGenerator[bytes, None]:
+    async def events() -> AsyncGenerator[bytes]:
         yield encode_event("begin", {}, messages.cursor)
         async for message in messages:
             fields = {**shown(message, messages.cursor), "value": to_json(message.value)}
@@ -294,14 +291,14 @@ async def _catch_up(host: Host, seen: int) -> None:
 
 async def _key_events(
     host: Host, prefix: str, seen: int, start: int, skip: int
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the text of each event from revision `start`, except its first `skip` events."""
     await _catch_up(host, seen)
     changes = host.kv.watch(prefix, from_revision=start)
     revision, position, resume_at = start, 0, start
     while True:
         try:
-            async with time_limit(QUIET_S):
+            async with asyncio.timeout(QUIET_S):
                 event = await anext(changes)
         except TimeoutError:
             if changes.cursor > resume_at:

@@ -19,7 +19,6 @@ from weakref import WeakSet
 
 import quorate.hosts.api.client as facade
 import quorate.hosts.client.client as connected
-from quorate.core.calls.context_manager_errors import needs_plain_with
 from quorate.core.errors import Stopped, UsageError
 from quorate.core.system import platform
 from quorate.hosts.sync.bridge import Bridge
@@ -132,8 +131,6 @@ class Client(Handle):
                 finally:
                     bridge.close()
                     _running.discard(self)
-
-    __aenter__ = needs_plain_with()
 
     def __enter__(self) -> Self:
         self.start()

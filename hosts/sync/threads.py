@@ -166,13 +166,13 @@ def _keep_alive(hub: Any) -> Any:
     return watcher
 
 
-def _in_greenlet(hub: Any, call: Callable[[], T]) -> Future[T]:
+def _in_greenlet[T](hub: Any, call: Callable[[], T]) -> Future[T]:
     work: Future[T] = Future()
     hub.loop.run_callback_threadsafe(sys.modules["gevent"].spawn, complete, work, call)
     return work
 
 
-def _in_os_thread(call: Callable[[], T]) -> Future[T]:
+def _in_os_thread[T](call: Callable[[], T]) -> Future[T]:
     work: Future[T] = Future()
 
     def call_and_leave() -> T:

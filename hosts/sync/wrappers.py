@@ -17,14 +17,12 @@ from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, 
 from functools import cache, partial, wraps
 from typing import Any, Self, cast
 
-from quorate.core.calls.context_manager_errors import needs_plain_with
 from quorate.core.calls.pagination import Page
 from quorate.core.calls.public_api import internal_names
 from quorate.core.coordination.guards.limit import Budget
 from quorate.core.coordination.mirror import Followed
 from quorate.core.errors import Timeout, UsageError
 from quorate.core.system.tasks import shield
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.queues import sigterm
 from quorate.hosts.sync.bridge import Block, Bridge
 from quorate.hosts.sync.wrapping_rules import TAKE_WORK, in_threads, is_facade, own_bases
@@ -144,7 +142,7 @@ def shown(bridge: Bridge, value: Any, again: Again | None = None) -> Any:
 
 
 async def _within(timeout: float | None, coming: Awaitable[Any]) -> Any:
-    limit = time_limit(timeout)
+    limit = asyncio.timeout(timeout)
     try:
         async with limit:
             return await coming
@@ -230,8 +228,6 @@ class _Stepped(Handle):
 
 
 class _Entered(Handle):
-    __aenter__ = needs_plain_with()
-
     def __enter__(self) -> Self:
         block = Block(*self._here())
         block.enter()
@@ -247,8 +243,6 @@ class _Entered(Handle):
 
 
 class _Taken(Handle):
-    __aenter__ = needs_plain_with()
-
     def __enter__(self) -> Self:
         return self
 

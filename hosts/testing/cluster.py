@@ -13,7 +13,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, Unpack
 
-from quorate.core.calls.context_manager_errors import needs_async_with
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import ConfigError, Timeout, UsageError
 from quorate.core.wire.port_allocator import free_addresses
@@ -247,8 +246,6 @@ class Cluster(PublicApi):
         await asyncio.gather(*(host.stop(hand_over=False) for host in hosts))
         if self._own_folder:
             shutil.rmtree(self.folder, ignore_errors=True)
-
-    __enter__ = needs_async_with("a local cluster")
 
     async def __aenter__(self) -> Self:
         await self.start()

@@ -162,7 +162,7 @@ class HostPrograms:
             result = hook(host)
             if inspect.isawaitable(result):
                 await result
-        except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+        except asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit:
             raise
         except BaseException as error:  # `pytest.fail` does not raise an `Exception`
             if self._failure is None and host in self._tasks and not _is_ending(host, error):

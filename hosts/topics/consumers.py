@@ -22,7 +22,6 @@ from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.group.signals import Signal
 from quorate.core.group.transport import GroupTransport
 from quorate.core.system.clock import Timer
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.model.departure import CLEAN_UP_S
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.attempts import FailedAttempt
@@ -218,7 +217,7 @@ class Consumers(ABC):
 
     async def _wait_idle(self, timeout_s: float) -> None:
         with suppress(TimeoutError):
-            async with time_limit(timeout_s):
+            async with asyncio.timeout(timeout_s):
                 while any(one.is_busy for one in self.working) and not self.is_stopped:
                     await self.notification.wait()
 
@@ -247,5 +246,5 @@ async def hand_back_all(groups: Collection[Consumers], grace_s: float) -> None:
     """Let the handlers of a process that is leaving finish, and hand back its other messages."""
     await asyncio.gather(*(group.drain(grace_s) for group in groups if group.working))
     with suppress(TimeoutError):  # the rest is taken over when the session lease ends
-        async with time_limit(HAND_BACK_S):
+        async with asyncio.timeout(HAND_BACK_S):
             await asyncio.gather(*(group.hand_back() for group in groups))

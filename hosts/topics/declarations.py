@@ -7,13 +7,13 @@ one version, of the host that registered it last.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from quorate.core.errors import Timeout
 from quorate.core.group.signals import Signal
 from quorate.core.machine.limits import TXN_OPS_MAX
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.model.classes import AgentClass
 from quorate.hosts.agents.model.durable_message import retry_fields
 from quorate.hosts.agents.model.topic_messages import handled_by
@@ -116,7 +116,7 @@ class PendingDeclarations:
             self._background.check()
             left_s = None if until is None else until - self._group.clock.monotonic()
             try:
-                async with time_limit(left_s):
+                async with asyncio.timeout(left_s):
                     await self.notification.wait()
             except TimeoutError:
                 raise Timeout(

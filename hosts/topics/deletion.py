@@ -6,6 +6,7 @@ had their position when the call began are affected.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -13,7 +14,6 @@ from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.coordination.kv import KV
 from quorate.core.errors import OutcomeUnknown, QuorateError, Unavailable
 from quorate.core.machine import commands
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.hosts.topics import rows
 from quorate.hosts.topics.background import ROUND_STEPS, BackgroundWork
@@ -55,7 +55,7 @@ class Deleter:
     ) -> int:
         seconds, has_begun = self._group.seconds(timeout), False
         try:
-            async with time_limit(seconds):
+            async with asyncio.timeout(seconds):
                 await self._group.read_point("linearizable", seconds)
                 await self._declared.wait()
                 await self._unsequenced.wait_placed(topic)

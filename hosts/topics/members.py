@@ -16,7 +16,6 @@ from quorate.core.errors import Compacted, OutcomeUnknown, QuorateError, Timeout
 from quorate.core.group.signals import Signal
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import start_task
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry import tracing
 from quorate.hosts.agents.model.repeated_attempts import IdempotentAttempt, intercept
 from quorate.hosts.topics.attempts import FailedAttempt
@@ -41,7 +40,7 @@ async def _call(handle: Handle, row: Row, claim: str) -> BaseException | None:
             await handle(row)
             if work.storing:
                 await work.wait_stored()
-    except (Exception, asyncio.CancelledError, KeyboardInterrupt, SystemExit):
+    except Exception, asyncio.CancelledError, KeyboardInterrupt, SystemExit:
         raise
     except BaseException as error:
         return error
@@ -152,7 +151,7 @@ class Member:
             del self._share.working[self]
 
     async def _attempt(self, handle: Handle, row: Row) -> None:
-        task, limit = asyncio.current_task(), time_limit(self.timeout_s)
+        task, limit = asyncio.current_task(), asyncio.timeout(self.timeout_s)
         self._is_interrupted = False
         try:
             with tracing.resumed(row.carried, f"topic {row.topic}"):
@@ -227,7 +226,7 @@ class Member:
         share = self._share
         share.end_early()
         try:
-            async with time_limit(self._transport.seconds(None)):
+            async with asyncio.timeout(self._transport.seconds(None)):
                 while self._position in share.finished or self._position in share.failed:
                     share.check()
                     await share.notification.wait()

@@ -25,7 +25,6 @@ from quorate.core.group.crash_suspect_lock import TIMER_SLACK_S, CrashIsolation
 from quorate.core.group.signals import Signal
 from quorate.core.machine import commands
 from quorate.core.machine.commands import Command
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.hosts.topics import attempts, rows
 from quorate.hosts.topics.attempts import Claim, FailedAttempt
@@ -179,7 +178,7 @@ class DelegatedConsumer(GroupConsumer):
             while self._is_settled and (left_s := min(until, self._check_at) - self._now()) > 0:
                 self._changed.clear()
                 with suppress(TimeoutError):
-                    async with time_limit(left_s):
+                    async with asyncio.timeout(left_s):
                         await self._changed.wait()
 
     async def run(self, timeout_s: float) -> Answer:

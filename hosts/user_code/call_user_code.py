@@ -16,14 +16,13 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar, copy_context
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from weakref import WeakKeyDictionary
 
 from quorate.core.system import platform
 from quorate.core.system.tasks import close_coroutine, shield
 from quorate.hosts.user_code.event_loop_affinity import needs_loop
 
-T = TypeVar("T")
 THREADS_MAX: Final = 4096
 """Per process. Further calls wait for a thread."""
 UNPACED_CALLS_MAX: Final = 3
@@ -92,7 +91,7 @@ async def call_in_thread(fn: Callable[..., Any], *args: Any) -> Any:
     return await value if inspect.isawaitable(value) else value
 
 
-async def call_in_task(fn: Callable[..., Awaitable[T]], *args: Any) -> T:
+async def call_in_task[T](fn: Callable[..., Awaitable[T]], *args: Any) -> T:
     """Await `fn(*args)` in a task of its own, which is cancelled or closed with the caller.
 
     User code can leave its task marked as cancelling: before Python 3.13, a failed `TaskGroup`
@@ -126,7 +125,7 @@ def failed(error: BaseException) -> Outcome:
 
 
 @contextmanager
-def abandoned_threads() -> Generator[list[asyncio.Future[None]], None, None]:
+def abandoned_threads() -> Generator[list[asyncio.Future[None]]]:
     """Track the threads that keep running after their call was cancelled or timed out.
 
     Yields:

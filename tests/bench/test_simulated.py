@@ -67,7 +67,7 @@ def test_the_wait_for_a_commit_is_at_most_that_for_its_notice() -> None:
 
 
 def test_the_guard_has_a_baseline_for_every_operation() -> None:
-    counts = guard.read(guard.EXPECTED)["counts"]["CPython 3.11"]
+    counts = guard.read(guard.EXPECTED)["counts"]["CPython 3.15"]
     for operation in OPERATIONS:
         for callers, _ in SHAPES:
             assert counts[f"steps of the interpreter, {operation}, {callers} at once"] > 0

@@ -161,7 +161,7 @@ class Bank:
                 return
             kinds = "pay", "deposit", self.rng.choice(("transfer", "order", "pay"))
             hosts = self.rng.choices(list(cluster.hosts.values()), k=len(kinds))
-            await asyncio.gather(*map(self.call, hosts, kinds))
+            await asyncio.gather(*map(self.call, hosts, kinds, strict=False))
 
     async def cancel_during_a_step(self, host):
         """No fault may interrupt the step, or it is reported instead of being undone."""

@@ -28,7 +28,7 @@ class Mail:
 
 class Node(pydantic.BaseModel):
     text: str = ""
-    child: "Node | None" = None
+    child: Node | None = None
 
 
 class Keeper(quorate.Agent):

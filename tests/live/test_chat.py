@@ -139,7 +139,7 @@ async def test_the_example_goes_on_in_two_tabs_without_a_cable_and_without_its_h
     from playwright.async_api import expect
 
     program, addresses = chromium(), free_addresses(6)
-    peers = ",".join(map("{}={}".format, "abc", addresses))
+    peers = ",".join(map("{}={}".format, "abc", addresses, strict=False))
     ports = {host: one.rpartition(":")[2] for host, one in zip("abc", addresses[3:], strict=True)}
     start = "Green tea wants water at <b>80 degrees</b>,"
     whole = f"{start} and two minutes. Black tea takes it boiling."

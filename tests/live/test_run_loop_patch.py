@@ -76,8 +76,6 @@ def instrument(loop, how, calls):
         return task
 
     if how == "eager":
-        if not hasattr(asyncio, "eager_task_factory"):
-            pytest.skip("eager tasks need Python 3.12")
         loop.set_task_factory(asyncio.eager_task_factory)
         probe = fetch(0)
         try:

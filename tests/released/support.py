@@ -11,5 +11,4 @@ LOGS = Path(__file__).with_name("logs.tar.xz")
 
 def unpack(archive: Path, folder: Path) -> None:
     with tarfile.open(archive) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
         tar.extractall(folder)

@@ -43,7 +43,7 @@ def bans(source: Source) -> list[Finding]:
                 findings += source.find(node.lineno, f"{name}() is banned: {BANNED_CALLS[name]}")
         is_shield = isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "shield"
         if is_shield and source.layer in LAYERS:
-            text = "asyncio.shield logs handled errors on Python 3.14: use core.system.tasks"
+            text = "asyncio.shield logs handled errors: use core.system.tasks"
             findings += source.find(node.lineno, text)
     return findings
 

@@ -124,7 +124,6 @@ SHELLS: dict[str, str] = {
     "core/system/platform.py": "what differs between operating systems",
     "core/system/tasks.py": "futures that outlive a cancelled caller",
     "core/system/fence.py": "writes and releases wait for each other, also across threads",
-    "core/system/timeouts.py": "cancels a block at its deadline",
     "core/system/time_slicing.py": "yields to the event loop",
     "core/group/batching.py": _CALLERS,
     "core/group/fingerprints.py": "numbers the attempts of each event loop",
@@ -288,7 +287,12 @@ HOMES: dict[str, tuple[str, ...]] = {
         "tests/core/values/test_codec.py",
         "tests/core/values/test_value_checks.py",
     ),
-    "msgspec": ("core/values/typed/", "hosts/operations/", "tests/hosts/operations/"),
+    "msgspec": (
+        "core/values/typed/",
+        "hosts/client/",
+        "hosts/operations/",
+        "tests/hosts/operations/",
+    ),
     "aiohttp": (
         *("hosts/server/", "chaos/live/toxiproxy/", "chaos/report/", "bench/peers/"),
         *(

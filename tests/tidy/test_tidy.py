@@ -32,10 +32,9 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
     assert not problems, "\n" + "\n".join(problems)
 
 
-@pytest.mark.parametrize("name", ["requirements.lock", "requirements-lowest.lock"])
-def test_the_lock_names_no_host(name: str) -> None:
+def test_the_lock_names_no_host() -> None:
     """The lock installs from any index or mirror: hashes, no addresses."""
-    text = (ROOT / name).read_text(encoding="utf-8")
+    text = (ROOT / "requirements.lock").read_text(encoding="utf-8")
     assert "://" not in text
     assert text.count("--hash=sha256:") > 100
 

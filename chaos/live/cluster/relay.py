@@ -68,7 +68,7 @@ class Relay:
             await self._open.wait()
             back, there = await asyncio.open_connection(self._host, self._port)
             await asyncio.gather(self._carry(reader, there), self._carry(back, writer))
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass  # the target is down or the relay is closing, so just drop the connection
         finally:
             self._tasks.discard(task)

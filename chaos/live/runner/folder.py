@@ -140,7 +140,7 @@ def running_lab(root: Path) -> dict[str, Any] | None:
         try:
             body: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
             os.kill(int(body["pid"]), 0)
-        except (OSError, ValueError, KeyError):
+        except OSError, ValueError, KeyError:
             continue
         return body
     return None

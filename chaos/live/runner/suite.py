@@ -119,7 +119,7 @@ def earlier_runs(root: Path, wanted: Iterable[RunOptions]) -> dict[Place, list[O
         try:
             body = json.loads(path.read_text(encoding="utf-8"))
             place, outcome = asked.get(_key(body["options"])), Outcome.of(body)
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             continue  # the test was killed while writing
         if place is not None and not outcome.interrupted:
             found.setdefault(place, []).append(outcome)

@@ -102,7 +102,7 @@ class Recorder:
         mine = Wait(seconds, durable)
         try:
             yield mine
-        except (Fenced, Stopped):
+        except Fenced, Stopped:
             execution.closed = True  # the host has lost the agent
             raise
         except (Exception, asyncio.CancelledError) as error:

@@ -17,7 +17,7 @@ from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.routine.workload import AGENTS
 
 T = TypeVar("T")
-Procedure = Generator[None, None, None]
+Procedure = Generator[None]
 OPERATIONS = (
     "overlap",
     "restart",

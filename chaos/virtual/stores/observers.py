@@ -53,7 +53,7 @@ def witnesses(watch: Oracle) -> tuple[Change, ...]:
 
     def observed_put_many(stamped: Any, commands: list[list[Any]]) -> Any:
         results = put_many(stamped, commands)
-        return None if results is None else [*map(tell_strong, commands, results)]
+        return None if results is None else [*map(tell_strong, commands, results, strict=False)]
 
     def observed_conflict(plane: StoreContext, met: Conflict) -> None:
         watch.on_conflict(plane.host_id, met)

@@ -10,7 +10,6 @@ import asyncio
 from traceback import format_exception_only
 from typing import Any, Final, Self
 
-from quorate.core.calls.context_manager_errors import needs_async_with
 from quorate.core.coordination.guard_and_barrier_rows import check_name, check_number
 from quorate.core.coordination.guards.circuit import AdmittedCall, Circuit, State
 from quorate.core.coordination.guards.guard_state import Options
@@ -96,8 +95,6 @@ class Breaker:
             Unavailable: The cluster did not confirm the change. See the error's `outcome`.
         """
         return await self._guards.delete(self._guards.circuit(self.name, {}), timeout)
-
-    __enter__ = needs_async_with("a breaker")
 
     async def __aenter__(self) -> Self:
         circuit = self._guards.circuit(self.name, self._options)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from quorate.core.coordination.guards.circuit import Circuit
 from quorate.core.coordination.guards.guard_state import GuardState, Options
@@ -16,7 +16,6 @@ from quorate.core.coordination.leases import Leases
 from quorate.core.errors import Overloaded, Stopped
 from quorate.core.group.transport import GroupTransport
 
-E = TypeVar("E", bound=GuardState)
 NAMES_MAX: Final = 10_000
 """The maximum number of guards of each kind. Beyond it, the oldest idle ones are discarded."""
 WIND_DOWN_S: Final = 0.5
@@ -94,7 +93,7 @@ def _at_work(guard_states: list[LocalQuota | Circuit]) -> list[asyncio.Task[None
     return [one.task for one in guard_states if one.task is not None and not one.task.done()]
 
 
-def _add(known: dict[str, E], name: str, guard_state: E) -> E:
+def _add[E: GuardState](known: dict[str, E], name: str, guard_state: E) -> E:
     if len(known) >= NAMES_MAX:
         for idle in list(islice((key for key, one in known.items() if one.idle), NAMES_MAX // 10)):
             del known[idle]

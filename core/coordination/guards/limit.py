@@ -5,18 +5,17 @@ Handles only validate their arguments. `local_quota.py` does the accounting.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Generator
 from typing import Any, Final, Self
 
 from quorate.core.calls.background_calls import wait_for_earlier_turns
-from quorate.core.calls.context_manager_errors import needs_async_with
 from quorate.core.coordination.guard_and_barrier_rows import check_name, check_number
 from quorate.core.coordination.guards.guard_state import Options
 from quorate.core.coordination.guards.guards import Guards
 from quorate.core.coordination.guards.ledger import PARTS
 from quorate.core.coordination.guards.local_quota import LocalQuota, Slice
 from quorate.core.errors import QuorateError, Timeout, UsageError
-from quorate.core.system.timeouts import time_limit
 
 AMOUNTS_MAX: Final = 1e12
 PER_MIN_S: Final = 0.1
@@ -88,7 +87,7 @@ class Limit:
         if (paid := local_quota.take_nowait(size)) is not None:
             return local_quota, paid
         try:
-            async with time_limit(seconds):
+            async with asyncio.timeout(seconds):
                 return local_quota, await local_quota.take(size, wait=wait)
         except TimeoutError as error:
             if isinstance(error, QuorateError):
@@ -139,10 +138,8 @@ class Budget:
         await wait_for_earlier_turns()
         self._paid = await self._limit._take(self._size, self._seconds, self._wait)  # pyright: ignore[reportPrivateUsage]
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         return self._take().__await__()
-
-    __enter__ = needs_async_with("the result of take()")
 
     async def __aenter__(self) -> Self:
         await self._take()

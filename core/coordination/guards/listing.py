@@ -40,7 +40,7 @@ def _guards(
         records = islice(machine.kv_rows(f"{name}\0", namespace), RANGE_KEYS_MAX)
         try:
             found = describe({one.key[len(name) + 1 :]: _fields(one.value) for one in records})
-        except (QuorateError, LookupError, TypeError, ValueError):  # any client can write here
+        except QuorateError, LookupError, TypeError, ValueError:  # any client can write here
             found = describe({}) | {"state": "unknown"}
         yield {"name": name, **found}
         start = f"{name}\1"

@@ -87,7 +87,7 @@ class AgentCommit:
             try:
                 writes = codec.loads(self._large_value(writes) or b"")
                 check_writes(writes)
-            except (codec.Malformed, UsageError, TypeError, ValueError):
+            except codec.Malformed, UsageError, TypeError, ValueError:
                 return MALFORMED
         if marks:
             planned = self._plan(life, reminders, marks)

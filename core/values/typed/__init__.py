@@ -29,21 +29,16 @@ from quorate.core.values.value_checks import (
 )
 
 if TYPE_CHECKING:
-    import typing_extensions
-    from typing_extensions import TypeForm as TypeForm
-
-    V = typing_extensions.TypeVar("V", default=Any)
-    """The type given as `type=`, or `Any` if that is omitted."""
-    W = typing_extensions.TypeVar("W", default=Any)
-    """The same for a method of a class that is generic in `V`."""
-    D = typing_extensions.TypeVar("D", default=None)
-    """The type given as `default=`, or None if that is omitted."""
+    from typing import TypeForm as TypeForm
 else:
     TypeForm = type
-    V = TypeVar("V")
-    W = TypeVar("W")
-    D = TypeVar("D")
-T = TypeVar("T")
+
+V = TypeVar("V", default=Any)
+"""The type given as `type=`, or `Any` if that is omitted."""
+W = TypeVar("W", default=Any)
+"""The same for a method of a class that is generic in `V`."""
+D = TypeVar("D", default=None)
+"""The type given as `default=`, or None if that is omitted."""
 
 MISSING: Final = object()
 """A sentinel for a missing value."""
@@ -111,7 +106,7 @@ class Reader(NamedTuple):
         try:
             check_size(value)
             plain = _flatten(value, None)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return  # encoding the value reports this
         allowed = Tolerance(flattened=not self.is_vague)
         found = difference(value, self.read(plain, {}), allowed)
@@ -152,7 +147,7 @@ def _check_dataclass(value: object, plain: object) -> None:
     try:
         annotation = kind[(Any,) * len(variables)] if variables else kind
         back = _reader_of_type(annotation).read(plain, {})
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return  # it can still be read without a type, and a typed read fails with this error
     if found := difference(value, back, Tolerance(flattened=True, flattened_fields=True)):
         raise ValueError(
@@ -170,7 +165,7 @@ def check_type(wanted: Any) -> Any:
     return wanted
 
 
-def read(value: object, wanted: TypeForm[T], what: str) -> T:
+def read[T](value: object, wanted: TypeForm[T], what: str) -> T:
     """Return the plain value as the type `wanted`.
 
     Raises:

@@ -74,7 +74,9 @@ def with_details(
     elif keeps_unset and (optional := _optional_fields(value.__class__)):
         explicit = value.__pydantic_fields_set__
         if unset := {key: mark for key, (name, mark) in optional.items() if name not in explicit}:
-            return dict(zip(map(unset.get, result, result), result.values(), strict=True))
+            return dict(
+                zip(map(unset.get, result, result, strict=False), result.values(), strict=True)
+            )
     return result
 
 

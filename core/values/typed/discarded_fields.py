@@ -113,7 +113,7 @@ def _differs(first: Any, again: Any, other: Any) -> bool:
     if first.__class__ is again.__class__ is other.__class__ is dict:
         return any(_differs(part, again.get(key), other.get(key)) for key, part in first.items())
     are_lists = first.__class__ is again.__class__ is other.__class__ is list
-    return are_lists and any(map(_differs, first, again, other))
+    return are_lists and any(map(_differs, first, again, other, strict=False))
 
 
 def _replaced(plain: Any, old: object, new: object) -> Any:

@@ -189,5 +189,5 @@ def is_same(ours: Any, theirs: Any) -> bool:
     if kind is dict:
         return ours.keys() == theirs.keys() and all(is_same(ours[k], theirs[k]) for k in ours)
     if kind is list:
-        return len(ours) == len(theirs) and all(map(is_same, ours, theirs))
+        return len(ours) == len(theirs) and all(map(is_same, ours, theirs, strict=False))
     return ours == theirs or (ours != ours and theirs != theirs)

@@ -11,6 +11,7 @@ import inspect
 import sys
 import typing
 import uuid  # tidy-ok: the type only, no id is made here
+from annotationlib import Format, get_annotations
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -157,8 +158,8 @@ class _Names(dict[str, Any]):
 def annotations_of(defined: Any) -> Mapping[str, Any]:
     """Return the annotations written in a class or function, even if they use undefined names.
 
-    From Python 3.14 on, annotations are evaluated when they are first read, and one undefined name
-    makes all of them raise. Such a name is then treated as it is in a string annotation.
+    Annotations are evaluated when they are first read, and one undefined name makes all of them
+    raise. Such a name is then treated as it is in a string annotation.
     """
     try:
         if isinstance(defined, type):
@@ -167,16 +168,12 @@ def annotations_of(defined: Any) -> Mapping[str, Any]:
             return defined.__annotations__  # a default would hide an AttributeError in one of them
         return getattr(defined, "__annotations__", None) or {}
     except Exception:  # an annotation may be any expression
-        if sys.version_info < (3, 14):
-            raise
-        from annotationlib import Format, get_annotations
-
         with suppress(Exception):
             return _with_placeholders(defined.__annotate__)(Format.VALUE_WITH_FAKE_GLOBALS)
         return get_annotations(defined, format=Format.STRING)
 
 
-def _with_placeholders(annotate: FunctionType) -> FunctionType:
+def _with_placeholders(annotate: Any) -> FunctionType:
     """Return a copy of an `__annotate__` function in which undefined names are placeholders."""
     scope, cells = Scope(annotate.__globals__), list[CellType]()
     for name, cell in zip(annotate.__code__.co_freevars, annotate.__closure__ or (), strict=True):
@@ -189,13 +186,9 @@ def _with_placeholders(annotate: FunctionType) -> FunctionType:
 
 def call_signature(function: Any, *, follow_wrapped: bool = True) -> inspect.Signature:
     """Like `inspect.signature`, but an undefined name in an annotation is not an error."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.signature(
-            function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
-        )
-    return inspect.signature(function, follow_wrapped=follow_wrapped)
+    return inspect.signature(
+        function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+    )
 
 
 def deferred(holder: Any, attribute: str) -> Any:
@@ -222,7 +215,7 @@ def class_hints(cls: type[Any], variables: Mapping[Any, Hint]) -> dict[str, Hint
 
 def underlying(function: Any) -> Any:
     """Return what a `partial`, or an object that wraps a function, calls."""
-    # From Python 3.14 on, `inspect` counts a `partial` as a routine.
+    # `inspect` counts a `partial` as a routine.
     while function.__class__ is partial or not inspect.isroutine(function):
         inner = function.func if function.__class__ is partial else inspect.unwrap(function)
         if inner is function:

@@ -92,7 +92,7 @@ def keeping_zones(form: Any, dumped: Any) -> Any:
     if form.__class__ is dict and dumped.__class__ is dict:
         return {key: keeping_zones(part, dumped.get(key)) for key, part in form.items()}
     if form.__class__ is list and dumped.__class__ in (list, tuple) and len(form) == len(dumped):
-        return list(map(keeping_zones, form, dumped))
+        return list(map(keeping_zones, form, dumped, strict=False))
     if form.__class__ is str and isinstance(dumped, datetime | time) and zone_name(dumped):
         return dumped if isinstance(dumped, datetime) else zoned_text(dumped)
     return form

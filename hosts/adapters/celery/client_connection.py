@@ -123,7 +123,7 @@ def fitted(name: str) -> str:
     return f"{start}~{hashlib.sha256(data).hexdigest()[:16]}"
 
 
-def insist(act: Callable[[], T], retries_max: float | None) -> T:
+def insist[T](act: Callable[[], T], retries_max: float | None) -> T:
     """Repeat an idempotent call that has waited for an unavailable cluster for `timeout`."""
     retries_left = math.inf if retries_max is None else retries_max
     while True:

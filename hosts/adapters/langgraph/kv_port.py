@@ -158,7 +158,7 @@ def _running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
-def _finish(work: Coroutine[Any, Any, T]) -> T:
+def _finish[T](work: Coroutine[Any, Any, T]) -> T:
     try:
         work.send(None)
     except StopIteration as done:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import wraps
 from itertools import count
 from types import CoroutineType
-from typing import Any, Final, ParamSpec, TypeVar, cast
+from typing import Any, Final, cast
 from zlib import crc32
 
 from langchain_core.runnables import RunnableConfig
@@ -48,11 +48,7 @@ STRING_VERSION: Final = re.compile(r"\d{32}")
 """Starts a channel version of LangGraph's own savers. Only this counter decides the order."""
 
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
-def _both_forms(
+def _both_forms[**P, T](
     method: Callable[P, CoroutineType[Any, Any, T]],
 ) -> tuple[Callable[P, T], Callable[P, CoroutineType[Any, Any, T]]]:
     """Return the blocking and the async form of a method. LangGraph inspects their signatures."""

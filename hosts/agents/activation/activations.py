@@ -32,7 +32,6 @@ from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import SystemClock
 from quorate.core.system.tasks import end_tasks, resolve, start_task
 from quorate.core.system.time_slicing import in_slices
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.activation import message_loop
 from quorate.hosts.agents.activation.activation import Activation
 from quorate.hosts.agents.activation.crashes import Crashes
@@ -351,7 +350,7 @@ class Activations:
             belong_to(activation)
             acting_instance.set(None)  # it may clean up, even if a successor has the name
             try:
-                async with time_limit(ON_STOP_TIMEOUT_S):
+                async with asyncio.timeout(ON_STOP_TIMEOUT_S):
                     await call_in_task(activation.agent.on_stop, reason)
             except BaseException as error:  # user code may raise anything
                 task = asyncio.current_task()

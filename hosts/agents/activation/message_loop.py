@@ -193,7 +193,7 @@ async def _handle_messages(activation: Activation) -> None:
         else:
             try:
                 await run_exclusive(activation, message, method, now)
-            except (asyncio.CancelledError, KeyboardInterrupt):
+            except asyncio.CancelledError, KeyboardInterrupt:
                 assert activation.loop_task is not None
                 activation.loop_task.add_done_callback(partial(_restart, activation))
                 raise

@@ -8,7 +8,6 @@ process used little CPU meanwhile, the whole process was starved, and no agent i
 from __future__ import annotations
 
 import asyncio
-import gc
 import inspect
 import logging
 import selectors
@@ -30,8 +29,6 @@ ASLEEP_S: Final = 0.5
 SHOUT_S: Final = 1.0
 """A stall of this length is logged immediately, because the loop may never resume."""
 FRAMES_SHOWN: Final = 4
-FRAME_OBJECTS_MAX: Final = 200
-"""An upper estimate of the frame objects that one inspection creates: one for each thread."""
 STARVED_RATIO: Final = 0.5
 """If CPU time is below this fraction of the elapsed time, the process was not running."""
 REPORTS_KEPT: Final = 100
@@ -200,8 +197,6 @@ class Watchdog:
         return sys._current_frames().get(self._loop_thread)  # pyright: ignore[reportPrivateUsage]
 
     def _is_asleep(self) -> bool:
-        if gc.get_count()[0] + FRAME_OBJECTS_MAX > gc.get_threshold()[0]:
-            return False  # on 3.11 a collection inside `sys._current_frames` can deadlock
         frame = self._frame()
         return frame is not None and frame.f_code in self._asleep_in
 

@@ -11,7 +11,6 @@ from quorate.core.calls.background_calls import BackgroundWork, call_context, re
 from quorate.core.calls.retry import OutcomeTracker
 from quorate.core.errors import RunStarted, UsageError
 from quorate.core.system.fence import current_fence, unfenced
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.messaging.ask_retry import is_repeated, through_failovers, with_timeout
 from quorate.hosts.agents.messaging.proxy_types import Args, Named
 from quorate.hosts.agents.messaging.streams import Stream
@@ -237,7 +236,7 @@ async def wait_for_run(
     work: Awaitable[Any], started: RunStarted, options: dict[str, Any] | None
 ) -> Any:
     """Wait for the output of a run. Raises `started` at the call's timeout."""
-    limit = time_limit((options or {}).get("timeout"))
+    limit = asyncio.timeout((options or {}).get("timeout"))
     try:
         with OutcomeTracker(may_be_applied=True):  # the run has started
             async with limit:

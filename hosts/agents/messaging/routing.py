@@ -154,7 +154,7 @@ class MessageRouter:
                 activation = self._activation_for(target, 0)
                 activation.accept(message)
                 activation.heard[self.process] = message.id
-            except (Moved, Fenced):
+            except Moved, Fenced:
                 self.came_back(target, message)
             except QuorateError as error:
                 self.end_badly(target, message, error)

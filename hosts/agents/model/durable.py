@@ -145,12 +145,12 @@ def check_key_limit(key_limit: object) -> int:
 
 
 @overload
-def durable(method: F) -> F: ...
+def durable[F: Callable[..., Any]](method: F) -> F: ...
 @overload
 def durable(
     *, key_limit: int | None = None, exclusive: bool = False, fails_on: ErrorClasses | None = None
 ) -> Callable[[F], F]: ...
-def durable(
+def durable[F: Callable[..., Any]](
     method: F | None = None,
     *,
     key_limit: int | None = None,

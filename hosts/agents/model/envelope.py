@@ -154,7 +154,7 @@ def check(envelope: Any) -> Envelope:
     shape = _SHAPES.get(kind) if type(kind) is int else None
     if shape is None or len(parts) != len(shape):
         raise ValueError("an envelope of an unknown kind or length")
-    if not all(map(isinstance, parts, shape)):
+    if not all(map(isinstance, parts, shape, strict=False)):
         raise ValueError("an envelope with a part of the wrong type")
     chain = parts[CHAIN_INDEX] if kind <= TELL else None
     if chain and (len(chain) > CHAIN_NAMES_MAX or not all(type(name) is str for name in chain)):

@@ -27,7 +27,7 @@ class StreamChannel(Protocol):
 
 
 def in_pieces(
-    method: Callable[..., AsyncGenerator[Any, None]], signature: Signature | None
+    method: Callable[..., AsyncGenerator[Any]], signature: Signature | None
 ) -> Callable[..., Coroutine[Any, Any, int]]:
     """Wrap a generator in a coroutine. It returns the item count, so the reader can detect gaps."""
 

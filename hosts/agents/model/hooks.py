@@ -25,7 +25,7 @@ PartitionPolicy = Literal["pause_minority", "degraded", "split_brain"]
 Strategy = Literal["checkpoint_restore", "state_transfer", "cold_start"]
 
 
-def shared(method: F) -> F:
+def shared[F: Callable[..., Any]](method: F) -> F:
     """Mark a read-only method of an agent, whose turns may overlap with other turns.
 
     A call waits for its place in the mailbox, and then runs concurrently with later messages.

@@ -39,7 +39,7 @@ def belong_to(activation: Any) -> None:
 @contextmanager
 def working(
     activation: Any, what: str, carried: object, id_: str = "", kind: str = "consumer"
-) -> Generator[None, None, None]:
+) -> Generator[None]:
     """Run a block with the trace context `carried` and the request ID `id_`.
 
     `what` names the span, usually after a method. If it is empty, no span is created.

@@ -59,7 +59,6 @@ class Phase(Enum):
     ENDED = "ended"
 
 
-# Reading a member from its class is slow before Python 3.12, and every turn reads several.
 PREPARING, RUNNING, RETURNED, COMMITTING, COMMITTED, HELD, ENDED = Phase
 
 NEXT_PHASES: Final[dict[Phase, tuple[Phase, ...]]] = {

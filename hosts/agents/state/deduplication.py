@@ -78,7 +78,7 @@ def call_fingerprint(group: Group, agent: str, message: Message, method: Method)
         args, kwargs = decode_call(body)
         named = _signature(method.function).bind(None, *args, **kwargs).arguments
         intent = codec.canonical(codec.encode_value(named))
-    except (TypeError, UsageError):  # the call itself reports invalid arguments
+    except TypeError, UsageError:  # the call itself reports invalid arguments
         return b""
     return group.once.fingerprint(agent, options["request_id"], intent, caller)
 

@@ -145,7 +145,7 @@ async def _keep_message(chat: Chat, run: str, message: Json, protocol: type[Prot
             field.owner[field.key] = None
         data = to_json(outline, inf_nan_mode="null")
         from_json(b"[" * SPARE_LEVELS + data + b"]" * SPARE_LEVELS)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         data = b""
     if not 0 < len(data) <= MESSAGE_BYTES_MAX:
         log.warning("chat %r cannot keep the metadata of a message: it is too large", chat.name)

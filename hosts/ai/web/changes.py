@@ -13,7 +13,6 @@ from typing import Any, Final
 from quorate.core.errors import AgentNotFound, QuorateError
 from quorate.core.group.group import Group
 from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.messaging.proxy import without_start
 from quorate.hosts.ai.chat import Chat
 from quorate.hosts.ai.public_errors import log
@@ -34,7 +33,7 @@ async def changes(chat: Chat, runs: Any, seen: str) -> AsyncIterator[str]:
     yield "retry: 250\n\n"
     with suppress(TimeoutError):
         while True:
-            async with time_limit(deadline - asyncio.get_running_loop().time()):
+            async with asyncio.timeout(deadline - asyncio.get_running_loop().time()):
                 seen = await _next_version(without_start(chat) or chat, group, seen)
             yield f"id: {seen}\ndata: {seen}\n\n"
 

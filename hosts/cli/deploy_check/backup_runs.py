@@ -63,7 +63,7 @@ class Snapshot:
 
 
 @contextmanager
-def snapshot_of(path: str | Path) -> Generator[Snapshot, None, None]:
+def snapshot_of(path: str | Path) -> Generator[Snapshot]:
     """Load a backup file. The group's state is kept in a temporary folder until the block ends.
 
     Raises:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.core.machine.records import AgentRecord
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.agents.directory.hosts import needed_version
 from quorate.hosts.agents.messaging.proxy import AgentProxy
 from quorate.hosts.agents.model.classes import AgentBaseTypes, AgentClass, Classes
@@ -114,7 +114,7 @@ class RunCheck:
         offline = OfflineActivation(snapshot, self._classes, cls, record)
         reason = warning = ""
         try:
-            async with time_limit(REPLAY_TIMEOUT_S):
+            async with asyncio.timeout(REPLAY_TIMEOUT_S):
                 await self._prepare(offline.agent)
                 steps = steps_of(snapshot.machine, id_)
                 reason, warning = await dry_run(
@@ -122,7 +122,7 @@ class RunCheck:
                 )
         except TimeoutError:
             raise _NotChecked(f"the replay took more than {REPLAY_TIMEOUT_S:g} s") from None
-        except (NeedsCluster, BaseExceptionGroup):
+        except NeedsCluster, BaseExceptionGroup:
             if not offline.needed:
                 raise
         if offline.needed:

@@ -31,7 +31,6 @@ from quorate.core.errors import QuorateError, Timeout, Unavailable
 from quorate.core.machine.machine import META_KEY
 from quorate.core.machine.store import META, TABLES
 from quorate.core.storage.chunked_scan import PIECE_BYTES_MAX
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.hosts.node.backup import erasure
 from quorate.hosts.node.backup.atomic_save import save
@@ -379,7 +378,7 @@ async def back_up(
 ) -> BackupInfo:
     """See `Host.backup`."""
     try:
-        async with time_limit(timeout_s), BackupJob(runtime, history=history) as made:
+        async with asyncio.timeout(timeout_s), BackupJob(runtime, history=history) as made:
             info = await save(path, made.frames())
     except TimeoutError as error:
         if isinstance(error, QuorateError):

@@ -15,7 +15,6 @@ from itertools import count, islice
 from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, QuorateError
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.queues.consumers import Consumer, ConsumerRegistry
 
@@ -124,10 +123,10 @@ class ClientRegistry:
             if host == self._runtime.host_id:
                 return self._answers[method](*asked[host])
             try:
-                async with time_limit(timeout_s):
+                async with asyncio.timeout(timeout_s):
                     requests = self._runtime.group.requests
                     return await requests.ask(host, method, asked[host], timeout_s)
-            except (QuorateError, TimeoutError):  # it is unreachable
+            except QuorateError, TimeoutError:  # it is unreachable
                 return None
 
         answers = dict(zip(asked, await asyncio.gather(*map(ask, asked)), strict=True))

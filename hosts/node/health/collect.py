@@ -14,7 +14,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.core.errors import NotCommitted, QuorateError, Stopped
-from quorate.core.system.timeouts import time_limit
 from quorate.hosts.api.health import QUEUES_SHOWN, Findings, Report, evaluate
 from quorate.hosts.node.health.blocked_work import BlockedWork
 from quorate.hosts.node.health.client_registry import ClientRegistry
@@ -98,7 +97,7 @@ class HealthCollector:
         found.tried.add(route)
         began = wall()
         with suppress(QuorateError, TimeoutError):
-            async with time_limit(timeout_s):
+            async with asyncio.timeout(timeout_s):
                 report = await self._requests.ask(by, HEALTH_REPORT, [host, details], timeout_s)
             ahead_s = report["at"] - min(max(began, report["at"]), wall())
             found.reports[host] = {**report, "clock_ahead_s": ahead_s}

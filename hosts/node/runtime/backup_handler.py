@@ -37,7 +37,6 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.storage.engine import Engine
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import resolve
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.hosts.agents.state.backup_barrier import BackupBarrier
 from quorate.hosts.node.runtime.database_copies import Copies, Copy
@@ -199,7 +198,7 @@ class BackupHandler:
     async def _about(self, args: list[Any]) -> list[Any] | None:
         served = self._asked(args[0])
         try:
-            async with time_limit(ABOUT_WAIT_S):
+            async with asyncio.timeout(ABOUT_WAIT_S):
                 size_bytes = await served.copy.ready()
         except TimeoutError:
             return None

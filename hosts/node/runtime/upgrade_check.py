@@ -24,7 +24,6 @@ from quorate.core.group.rpc import PeerRpc
 from quorate.core.group.transport import ID_BITS
 from quorate.core.raft.journal import Journal
 from quorate.core.system.clock import Scheduler
-from quorate.core.system.timeouts import time_limit
 from quorate.core.version import COMMAND_VERSION_MIN, PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.mesh import Mesh
 from quorate.core.wire.mesh_interface import Links
@@ -103,7 +102,7 @@ async def check_before_opening(
     try:
         await mesh.start()
         with suppress(TimeoutError):
-            async with time_limit(ASK_TIMEOUT_S):
+            async with asyncio.timeout(ASK_TIMEOUT_S):
                 await _ask_peers(mesh, requests)
     finally:
         deadlines.stop()

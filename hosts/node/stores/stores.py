@@ -41,7 +41,6 @@ from quorate.core.machine.write_batch import EVENT_FIELDS
 from quorate.core.raft.members import Configuration
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.system.tasks import resolve
-from quorate.core.system.timeouts import time_limit
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.limits import Lane
 from quorate.hosts.node.stores.components import (
@@ -174,7 +173,7 @@ class Stores(StoreNotifier):
         async def inform(peer: str) -> None:
             # Until a host knows of the deletion, it writes to the deleted store.
             with suppress(QuorateError, TimeoutError):
-                async with time_limit(plane.left(until) / 2):
+                async with asyncio.timeout(plane.left(until) / 2):
                     while await group.requests.ask(peer, REFRESH, [], timeout_s) < index:  # noqa: ASYNC110
                         await asyncio.sleep(CHECK_S)
 
@@ -486,7 +485,7 @@ class Stores(StoreNotifier):
         stores.rebalancer.drain(partial(resolve, done))
         self._on_beat()
         try:
-            async with time_limit(timeout_s):
+            async with asyncio.timeout(timeout_s):
                 await done
         except TimeoutError:
             why = stores.rebalancer.what_holds_up()

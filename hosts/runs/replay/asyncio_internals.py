@@ -101,8 +101,7 @@ def check_asyncio() -> None:
     holds = {
         "sleep": {(create, SLEEP), ("call_later", SLEEP), ("call_later", TASKS)} <= sleep,
         "wait": {(create, WAIT), (create, WAIT, FUTURES)} <= wait,
-        # From Python 3.12 on, `wait_for` uses `asyncio.timeout` instead of a future.
-        "wait_for": timer in wait_for or (create, "wait_for", WRAPPERS["wait_for"]) in wait_for,
+        "wait_for": timer in wait_for,
         "wait_for(timeout=0)": (create, EXPIRED_WAIT, WRAPPERS[EXPIRED_WAIT]) in expired,
         "shield": (create, "shield", WRAPPERS["shield"]) in _trace(tasks.shield),
         "timeout": timer in _trace(partial(_wait_within, 60)),

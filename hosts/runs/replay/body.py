@@ -267,7 +267,7 @@ class Body:
         ):
             self.sequencer.failures.watch(strand.task, set(self._causes(error, set())))
 
-    def _causes(self, error: BaseException | None, seen: set[int]) -> Generator[int, None, None]:
+    def _causes(self, error: BaseException | None, seen: set[int]) -> Generator[int]:
         """Yield the numbers of the rows whose results led to this exception."""
         while error is not None and id(error) not in seen:
             seen.add(id(error))
@@ -437,13 +437,13 @@ class Body:
         raise _ContinueAsNew(arguments)
 
     @contextmanager
-    def section(self, label: str) -> Generator[str, None, None]:
+    def section(self, label: str) -> Generator[str]:
         """Name a part of the body whose steps are `NAME/KIND/NUMBER`, alike in every execution."""
         before = last_step.get()
         name = f"{label}-{blake2b(before.encode(), digest_size=4).hexdigest()}" if before else label
         self._sections[name] += 1
         name += f".{self._sections[name]}" if self._sections[name] > 1 else ""
-        # `wait_for` hides its steps from `last_step` on Python 3.11, so prefer a recorded name.
+        # In a run from Python 3.11, `wait_for` hid steps from `last_step`: prefer a recorded name.
         strand = self.sequencer.scheduler.current
         path = strand and strand.lineage.path(f"section {label}")
         if path and (first_step := self.history.row_on(path)):
@@ -462,7 +462,7 @@ def _signature(function: Callable[..., Any]) -> inspect.Signature:
     return call_signature(function, follow_wrapped=False)
 
 
-def _leaves(error: BaseException) -> Generator[BaseException, None, None]:
+def _leaves(error: BaseException) -> Generator[BaseException]:
     members: tuple[BaseException, ...] = getattr(error, "exceptions", ())
     if not isinstance(error, BaseExceptionGroup):
         yield error

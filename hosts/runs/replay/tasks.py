@@ -48,7 +48,7 @@ class Lineage:
 
     A task's ID includes those names, so it survives changes to other tasks and the varying tasks of
     libraries. A lineage survives what the ID does not: renaming, wrapped coroutines, and another
-    Python. Only Python 3.11 creates a task in `wait_for`, so that task shares its caller's lineage.
+    Python. In runs from Python 3.11, the task that `wait_for` created has its caller's lineage.
     """
 
     def __init__(self, task_id: int, parent: Lineage | None) -> None:

@@ -24,7 +24,6 @@ from quorate.core.errors import (
     UsageError,
 )
 from quorate.core.system.tasks import start_task
-from quorate.core.system.timeouts import time_limit
 from quorate.core.version import PREVIOUS_RELEASE, VERSION
 from quorate.core.wire.address import join
 from quorate.core.wire.dialler import prepare
@@ -149,7 +148,7 @@ async def _refuse_first_call(
     A client shows the text of this error and stops connecting. Of an HTTP error, it would show
     only the status.
     """
-    async with time_limit(REFUSAL_S):
+    async with asyncio.timeout(REFUSAL_S):
         body = pack(refusal, "a refusal")
         for pulse in frames.read_requests((await ws.receive()).data, protocol):
             reply = frames.Reply(frames.ERROR, pulse.id, 0, 0, body)

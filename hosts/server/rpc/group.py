@@ -6,6 +6,7 @@ because hosts trust the rows that quorate keeps there.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -20,7 +21,6 @@ from quorate.core.machine import commands, ops
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.records import Event
 from quorate.core.machine.watches import Space
-from quorate.core.system.timeouts import time_limit
 from quorate.core.values import codec
 from quorate.hosts.agents.ownership import owner_leases
 from quorate.hosts.node.disk_space import compaction
@@ -191,7 +191,7 @@ async def _send_events(call: Call, changes: Watch, first: int, keys: set[str] | 
     while True:
         page: list[Event] = []
         with suppress(TimeoutError):
-            async with time_limit(CURSOR_S):
+            async with asyncio.timeout(CURSOR_S):
                 while not page:
                     page = await changes.take_page()
                     if keys is not None:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any, Literal
 
 from quorate.consistency.store.options import check_names
 from quorate.core.errors import Compacted
-from quorate.core.system.timeouts import time_limit
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.hosts.server.rpc.call import Call
@@ -48,7 +48,7 @@ async def watch(call: Call, where: Where, pattern: str, after: int | str) -> Non
         await call.put((None, reader.cursor))
     while True:
         try:
-            async with time_limit(CURSOR_S):
+            async with asyncio.timeout(CURSOR_S):
                 piece = (await reader.next()).encode()
         except TimeoutError:
             piece = None

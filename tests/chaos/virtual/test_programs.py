@@ -61,7 +61,6 @@ def test_the_quick_batches_cover_one_three_and_five_hosts():
         assert hosts == {1, 3, 5}
 
 
-@pytest.mark.replay
 @pytest.mark.parametrize("first", FIRST_BATCHES)
 def test_every_program_holds(first, monkeypatch):
     """Four batches are checked together, since a single small one may have no undo by chance."""
@@ -84,7 +83,6 @@ def test_every_program_holds(first, monkeypatch):
         assert counts[name], f"the batches have no {name}"
 
 
-@pytest.mark.replay
 @pytest.mark.parametrize("seed", [2737, 81072, 83542, 84181, 85387, 151069])
 def test_a_program_that_once_failed_holds(seed):
     """These seeds failed before the omitted features existed, which change a batch's timing."""
@@ -92,7 +90,6 @@ def test_a_program_that_once_failed_holds(seed):
     assert [verdict.report for verdict in verdicts if verdict.violations] == []
 
 
-@pytest.mark.replay
 def test_recorded_tracebacks_do_not_depend_on_the_checkout(monkeypatch):
     """The size of a row affects its delay, and thus everything that happens after it."""
     traces = []
@@ -125,7 +122,6 @@ def test_the_injected_bug_is_found(plant, monkeypatch):
     )
 
 
-@pytest.mark.replay
 def test_a_seed_gives_the_same_report_each_time(capsys, monkeypatch):
     monkeypatch.setattr(simulation, "BATCH", SMALL_BATCH)
     reports = []

@@ -102,7 +102,7 @@ async def with_majority(call):
     while True:
         try:
             return await call()
-        except (quorate.NoQuorum, quorate.NoLeader):
+        except quorate.NoQuorum, quorate.NoLeader:
             await asyncio.sleep(0.001)
 
 

@@ -84,7 +84,7 @@ class Shop:
         calm_s = 0.0
         try:
             await cache.invalidate(key, timeout=1.0)
-        except (QuorateError, asyncio.CancelledError):
+        except QuorateError, asyncio.CancelledError:
             calm_s = 2.0  # it may be applied yet
             return
         finally:

@@ -91,7 +91,7 @@ def wrong_answers_after(folder: Path, data: bytes, model: Model) -> list[str]:
     (folder / DATA_FILE).write_bytes(data)
     try:
         bench = lmdb_bench(folder)
-    except (CorruptStorage, WrongDataFolder):
+    except CorruptStorage, WrongDataFolder:
         return []
     with closing(bench.engine):
         return list(wrong_answers(bench.engine, model, random.Random(0)))

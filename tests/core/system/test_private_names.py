@@ -4,11 +4,7 @@ import asyncio
 import selectors
 from contextlib import closing
 
-import pytest
-
 from quorate.core.system import forks, platform
-
-pytestmark = pytest.mark.replay  # so that it also runs on the newest Python
 
 
 def test_the_selector_of_a_loop_is_found():

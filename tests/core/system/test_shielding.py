@@ -4,14 +4,11 @@ import asyncio
 
 import pytest
 
-from quorate.core.system import tasks
-
-both = pytest.mark.parametrize("shield", [tasks.shield, tasks.shield_without_logging])
+from quorate.core.system.tasks import shield
 
 
-@both
 @pytest.mark.runner(run=asyncio.run)
-async def test_an_error_that_another_waiter_handles_is_not_logged(shield):
+async def test_an_error_that_another_waiter_handles_is_not_logged():
     loop, logged = asyncio.get_running_loop(), []
     loop.set_exception_handler(lambda _, context: logged.append(context))
     shared = loop.create_future()
@@ -24,9 +21,8 @@ async def test_an_error_that_another_waiter_handles_is_not_logged(shield):
     assert logged == []
 
 
-@both
 @pytest.mark.runner(run=asyncio.run)
-async def test_results_and_cancellation_reach_the_waiter(shield):
+async def test_results_and_cancellation_reach_the_waiter():
     assert await shield(asyncio.sleep(0, "result")) == "result"
     inner = asyncio.get_running_loop().create_future()
     outer = shield(inner)

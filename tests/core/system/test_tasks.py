@@ -8,14 +8,9 @@ import pytest
 
 from quorate.core.system.tasks import end_tasks, start_task
 
-pytestmark = pytest.mark.replay
-
 
 @pytest.fixture(params=["default", "wrapping", "eager", "wrapping-eager"])
 def loop(request):
-    if "eager" in request.param and not hasattr(asyncio, "eager_task_factory"):
-        pytest.skip("eager tasks need Python 3.12")
-
     def wrapping(loop, work, **options):
         if "eager" in request.param:
             return asyncio.eager_task_factory(loop, work, **options)

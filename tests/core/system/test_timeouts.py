@@ -1,4 +1,4 @@
-"""A timeout inside quorate never cancels its caller. CI also runs this on Python 3.11.2."""
+"""A timeout inside quorate never cancels its caller."""
 
 import asyncio
 from contextlib import suppress
@@ -7,12 +7,9 @@ import pytest
 
 import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster, run
-from quorate.core.system import timeouts
 
 
 async def fail_a_task_group():
-    """Before Python 3.13, this leaves the current task marked as cancelling."""
-
     async def fail():
         raise ValueError
 
@@ -47,18 +44,5 @@ def test_a_call_times_out_after_a_failed_task_group(wait):
             await fail_a_task_group()
             with pytest.raises(quorate.Timeout):
                 await wait(cluster.hosts["a"])
-
-    run(main())
-
-
-@pytest.mark.parametrize("is_cancelled", [False, True])
-def test_only_a_cancellation_from_outside_stays_one(is_cancelled):
-    async def main():
-        await fail_a_task_group()
-        with pytest.raises(asyncio.CancelledError if is_cancelled else TimeoutError):
-            async with timeouts.BackportedTimeout(0):
-                if is_cancelled:
-                    asyncio.get_running_loop().call_soon(asyncio.current_task().cancel)
-                await asyncio.Event().wait()
 
     run(main())

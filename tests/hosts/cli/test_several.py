@@ -135,6 +135,4 @@ async def test_a_command_loads_nothing_heavy() -> None:
         loaded = set((await process.communicate())[1].decode().split())
         assert await contents(host) == {"k": None}
     assert "http.client" in loaded
-    if sys.version_info >= (3, 14):  # argparse imports it for its colours
-        loaded.discard("dataclasses")
-    assert not loaded & {"asyncio", "aiohttp", "lmdb", "cbor2", "dataclasses", "logging", "rich"}
+    assert not loaded & {"asyncio", "aiohttp", "lmdb", "cbor2", "logging", "rich"}

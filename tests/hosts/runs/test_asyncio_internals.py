@@ -10,8 +10,6 @@ from quorate.hosts.runs.replay import asyncio_internals
 from quorate.hosts.runs.replay.asyncio_internals import check_asyncio
 from tests.hosts.runs.hosts import one_on_b
 
-pytestmark = pytest.mark.replay
-
 
 class Plain(quorate.Agent):
     @quorate.durable

@@ -11,7 +11,7 @@ from tests.hosts.runs import scripted
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import CODE, EFFECTS, Scripted, do, play, step, take_back
 
-pytestmark = [pytest.mark.runner(run=play), pytest.mark.replay]
+pytestmark = pytest.mark.runner(run=play)
 
 
 @dataclass

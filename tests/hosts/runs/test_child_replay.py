@@ -19,8 +19,6 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
-pytestmark = pytest.mark.replay
-
 
 async def child(agent, recipient, label):
     await agent.agents.get(Worker, recipient).work(label)

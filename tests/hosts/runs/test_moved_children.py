@@ -24,8 +24,6 @@ from tests.hosts.runs.children_support import (
 )
 from tests.hosts.runs.hosts import pause
 
-pytestmark = pytest.mark.replay
-
 
 async def nothing(_):
     pass

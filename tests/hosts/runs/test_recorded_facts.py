@@ -425,7 +425,7 @@ async def test_replies_in_consecutive_turns_of_the_loop_do_not_suspend_a_run(sta
             await step(name)
 
         loop.call_later(0.05, reply, turns)
-        await asyncio.gather(*map(one, "ab", replies))
+        await asyncio.gather(*map(one, "ab", replies, strict=False))
         await quorate.receive("close")
 
     await stage.start(body)

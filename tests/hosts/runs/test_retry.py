@@ -13,8 +13,6 @@ from quorate.hosts.runs.steps import current_run
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.scripted import EFFECTS, do, fail, real_io, stage, step, take_back
 
-pytestmark = pytest.mark.replay
-
 
 def fails_once(name, seconds=0.0):
     async def call():

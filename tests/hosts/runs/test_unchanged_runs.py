@@ -34,9 +34,6 @@ from tests.hosts.runs.unchanged import (
     traced,
 )
 
-pytestmark = pytest.mark.replay
-
-
 DEPLOYS = pytest.mark.parametrize(
     ("before", "after"),
     [

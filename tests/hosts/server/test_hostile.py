@@ -55,7 +55,7 @@ async def status_of(address: str, raw: bytes) -> int | None:
         writer.write_eof()
         line = await asyncio.wait_for(reader.readline(), 3)
         return int(line.split()[1]) if line.startswith(b"HTTP/") else None
-    except (ConnectionError, TimeoutError):
+    except ConnectionError, TimeoutError:
         return None
     finally:
         writer.close()

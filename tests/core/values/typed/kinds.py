@@ -10,12 +10,22 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, NotRequired, TypeVar
+from typing import (
+    Annotated,
+    Any,
+    Generic,
+    Literal,
+    NamedTuple,
+    NewType,
+    NotRequired,
+    TypeAliasType,
+    TypeVar,
+)
 
 import pydantic
 from pydantic import AliasChoices, AliasPath, BaseModel, ConfigDict, Field, HttpUrl, SecretStr
 from pydantic.alias_generators import to_camel
-from typing_extensions import TypeAliasType, TypedDict
+from typing_extensions import TypedDict
 
 T = TypeVar("T")
 

@@ -34,7 +34,7 @@ class Order:
     pair: tuple[int, str] = (0, "")
     price: Decimal = Decimal(0)
     at: datetime | None = None
-    parts: dict[str, "Order"] = field(default_factory=dict)
+    parts: dict[str, Order] = field(default_factory=dict)
     more: Any = None
 
 

@@ -1,19 +1,12 @@
-"""Annotations without `from __future__ import annotations`, which Python 3.14 evaluates lazily."""
+"""Annotations without `from __future__ import annotations`, which Python evaluates lazily."""
 
-import sys
-
-import pytest
-
-if sys.version_info < (3, 14):
-    pytest.skip("deferred annotations need Python 3.14", allow_module_level=True)
-
-# ruff: noqa: F821
 import asyncio
 import decimal
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, NamedTuple, NotRequired, TypedDict
 
 import pydantic
+import pytest
 
 import quorate
 from quorate.core.errors import WrongType

@@ -99,7 +99,7 @@ async def test_an_agent_keeps_its_state_wherever_it_is() -> None:
         for method in (cart.fail, cart.meddle):
             try:
                 await method()
-            except (AgentError, UsageError):
+            except AgentError, UsageError:
                 continue
             raise AssertionError("it raises")
         assert await cart.look() == after(1, 2, 3)
