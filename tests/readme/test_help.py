@@ -38,7 +38,8 @@ def test_the_help_of_a_class_omits_only_its_internal_members(cls):
 
 
 def test_the_help_of_the_settings_describes_every_field():
-    described = re.findall(r"(?m)^ \| {6}(\w+): \w", help_of(quorate.Settings))
+    attributes = help_of(quorate.Settings).partition("Attributes:")[2].partition("Method res")[0]
+    described = re.findall(r"(?m)^ \| {6}(\w+): \w", attributes)
     assert described == [field.name for field in dataclasses.fields(quorate.Settings)]
 
 
