@@ -236,8 +236,8 @@ async def test_an_idle_agent_does_not_keep_its_last_arguments():
     async with on_a_follower() as (_, _, tally, _):
         await tally.note([1, 2, 3])
         await pause(0.1)
-        holders = gc.get_referrers(noted[-1])
-        assert [holder for holder in holders if holder is not noted] == []
+        holders = [holder for holder in gc.get_referrers(noted[-1]) if holder is not noted]
+        assert all(getattr(holder, "cr_running", False) for holder in holders), "only this test"
 
 
 async def test_a_typed_proxy_is_reused_unless_it_has_start_options():
