@@ -65,6 +65,7 @@ from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
 from quorate.hosts.topics.topic import Topic
+from quorate.hosts.topics.topic_service import TopicService
 from quorate.hosts.topics.topics import Topics
 
 if TYPE_CHECKING:
@@ -172,6 +173,7 @@ class Agents(PublicApi):
         self._drain_timeout_s = context.settings.drain_timeout_s
         self._reports = reports
         self._queue = partial(Queue[Any], context.group, jobs)
+        self._topic: Callable[..., Topic[Any]] = partial(Topic, context.group, TopicService(topics))
         self._statistics = statistics
         self._proxies: dict[object, AgentProxy] = {}
         self._given_args = IgnoredArgsCheck(context.group.own_loop, self.get)
@@ -1283,8 +1285,7 @@ class Agents(PublicApi):
         Raises:
             UsageError: The name or an option is invalid.
         """
-        kept = {"ttl": ttl, "messages_max": messages_max, "bytes_max": bytes_max}
-        return Topic(self._topics, name, type, **kept)
+        return self._topic(name, type, ttl=ttl, messages_max=messages_max, bytes_max=bytes_max)
 
     def statistics(self) -> dict[str, Any]:
         """Return this host's counters for agents, runs, queues and topics.

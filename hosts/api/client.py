@@ -102,12 +102,6 @@ class Client(ABC):
     @abstractmethod
     def _guards(self) -> Guards: ...
 
-    @abstractmethod
-    def _queue(self, *args: Any, **options: Any) -> Queue[Any]: ...
-
-    @abstractmethod
-    def _topic(self, name: str, kind: Any, **limits: float | None) -> Topic[Any]: ...
-
     def lock(
         self,
         name: str,
@@ -336,7 +330,9 @@ class Client(ABC):
         Raises:
             UsageError: The name or an option is invalid.
         """
-        return self._topic(name, type, ttl=ttl, messages_max=messages_max, bytes_max=bytes_max)
+        return self.agents.topic(
+            name, type=type, ttl=ttl, messages_max=messages_max, bytes_max=bytes_max
+        )
 
     def queue(
         self, name: str, *, type: TypeForm[V] = UNTYPED, **options: Unpack[QueueOptions]
@@ -357,7 +353,7 @@ class Client(ABC):
         Raises:
             UsageError: The name or an option is invalid.
         """
-        return self._queue(name, type=type, **options)
+        return self.agents.queue(name, type=type, **options)
 
     def pipeline(
         self, name: str, *stages: Stage | Work, **options: Unpack[QueueOptions]
@@ -376,7 +372,7 @@ class Client(ABC):
         Raises:
             UsageError: The name, a stage or an option is invalid.
         """
-        return self._queue(name, stages, **options)
+        return self.agents.pipeline(name, *stages, **options)
 
     @abstractmethod
     def session(self, token: bytes | None = None) -> Session:

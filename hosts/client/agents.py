@@ -13,7 +13,6 @@ from quorate.core.calls.background_calls import resends_refusals
 from quorate.core.calls.pagination import Page, Pages
 from quorate.core.calls.retry import Retry
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine.commands import Policy
 from quorate.core.system.fence import unfenced
 from quorate.hosts.agents.directory.directory import Location
@@ -35,13 +34,14 @@ from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.start_options import StartOptions
-from quorate.hosts.client.topics import RemoteTopic
+from quorate.hosts.client.topics import RemoteTopicService
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.queues.queue import Queue
 from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
+from quorate.hosts.topics.topic import Topic
 
 
-@refuses_the_rest("agents", "get", "find", "queue", "pipeline", "runs")
+@refuses_the_rest("agents", "get", "find", "queue", "pipeline", "topic", "runs", "watch")
 class RemoteAgents(Agents):
     """Starts, finds, calls and stops agents through a connected host. See `Agents`."""
 
@@ -54,13 +54,14 @@ class RemoteAgents(Agents):
         groups: RemoteGroups,
     ) -> None:
         self._transport = transport
+        self._group = cast(Any, transport)  # it has the methods that `watch` uses
         self._owners = owners
-        self._groups = groups
         self._calls = cast(Calls, calls)  # it has the methods that proxies use
         self._classes = Classes(AgentBaseTypes(Agent, AgentProxy))
         self._proxies = {}
         self._given_args = IgnoredArgsCheck(transport.own_loop, self.get)
         self._queue = partial(Queue[Any], transport, cast(Any, jobs))
+        self._topic = partial(Topic, transport, cast(Any, RemoteTopicService(groups)))
 
     def _kind(self, cls: Any) -> tuple[str, dict[str, Method]]:
         """Return a class's kind and methods. A class given as a string is not imported here."""
@@ -184,11 +185,3 @@ class RemoteAgents(Agents):
 
         pages = Pages(read, after, limit, "agents.list", is_snapshot=wanted.is_empty)
         return cast(AgentPages, pages)
-
-    def topic(self, name: str, *, type: Any = None, **options: Any) -> RemoteTopic:
-        return RemoteTopic(self._groups, name, type, **options)
-
-    def watch(
-        self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
-    ) -> Watch:
-        return self._transport.watch("agent", prefix, None, first_revision(after, from_revision))

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.kv import KV
@@ -38,8 +38,6 @@ if TYPE_CHECKING:
     from quorate.hosts.api.agents import Agents
     from quorate.hosts.api.health import Health
     from quorate.hosts.client.services import ClientServices
-    from quorate.hosts.client.topics import RemoteTopic
-    from quorate.hosts.queues.queue import Queue
     from quorate.hosts.runs.runs import Runs
 
 _import_services: Final = partial(import_module, "quorate.hosts.client.services")
@@ -205,16 +203,6 @@ class RemoteClient(Client):
     @property
     def _guards(self) -> Guards:
         return self._parts.services.guards
-
-    def _queue(self, *args: Any, **options: Any) -> Queue[Any]:
-        from quorate.hosts.queues.queue import Queue
-
-        return Queue(self._parts.transport, cast(Any, self._parts.services.jobs), *args, **options)
-
-    def _topic(self, name: str, kind: Any, **limits: float | None) -> RemoteTopic:
-        from quorate.hosts.client.topics import RemoteTopic
-
-        return RemoteTopic(self._parts.services.groups, name, kind, **limits)
 
     def store(self, name: str, **options: Any) -> Store:
         from quorate.hosts.client.stores import RemoteStore, RemoteTypedStore

@@ -110,13 +110,24 @@ class RemoteSession(Session):
         return "<Session of a client>"
 
 
-async def in_session(session: object, send: Send, timeout_s: float) -> Any:
-    """Make a call in the turn of a `session=` argument, which can be None."""
-    if session is None:
+async def in_session(transport: RemoteTransport, options: dict[str, Any], send: Send) -> Any:
+    """Remove `session` and `timeout` from a call's options, and make the call in that session."""
+    timeout_s = transport.seconds(options.pop("timeout", None))
+    if (session := options.pop("session", None)) is None:
         return (await send(timeout_s, None))[0]
     if not isinstance(session, RemoteSession):
         raise UsageError("session= must be the result of client.session() or client.session(token)")
     return await session.take_turn(send, timeout_s)
+
+
+def ordering(transport: RemoteTransport, options: dict[str, Any]) -> Callable[..., Awaitable[Any]]:
+    """Remove `request_id` and `retry` from options, and return a `link.change` that uses them."""
+    again = {name: options.pop(name, None) for name in ("request_id", "retry")}
+
+    def order(name: str, left_s: float, *args: Any) -> Awaitable[Any]:
+        return transport.order(name, *args, timeout=left_s, **again)
+
+    return order
 
 
 @refuses_the_rest("store", "keys", "shared", "persistent")
@@ -132,36 +143,28 @@ class RemoteStore(Store):
         self._settings = settings
         self._defaults = Defaults("strong", is_implicit=settings.get("consistency") is None)
 
-    async def _call(
-        self, carry: Callable[..., Awaitable[Any]], options: dict[str, Any], *call: Any
-    ) -> Any:
-        session, timeout_s = options.pop("session", None), options.pop("timeout", None)
+    def _call(
+        self, carry: Callable[..., Awaitable[Any]], name: str, options: dict[str, Any], *call: Any
+    ) -> Awaitable[Any]:
         settings = self._settings
         if self._defaults.is_implicit:  # the previous release has another default
             weak = "eventual" in (default_level(settings), default_level(options))
             settings = {**settings, "consistency": "eventual" if weak else "strong"}
 
         def send(left_s: float, token: bytes | None) -> Awaitable[Any]:
-            return carry(left_s, (self.name, settings, token), *call, list(options.items()))
+            return carry(name, left_s, (self.name, settings, token), *call, list(options.items()))
 
-        return await in_session(session, send, self._transport.seconds(timeout_s))
+        return in_session(self._transport, options, send)
 
     async def _change(self, method: str, options: dict[str, Any], *args: Any) -> Receipt:
         refuse_if_replaced()
         for value in (args[-1], options.get("expected")):
             check_size(value)  # a message is expanded before it is measured
-        again = {name: options.pop(name, None) for name in ("request_id", "retry")}
+        order = ordering(self._transport, options)
+        return receipt_of(await self._call(order, "store.change", options, method, args))
 
-        def carry(left_s: float, *call: Any) -> Awaitable[Any]:
-            return self._transport.order("store.change", *call, timeout=left_s, **again)
-
-        return receipt_of(await self._call(carry, options, method, args))
-
-    async def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Any:
-        def carry(left_s: float, *call: Any) -> Awaitable[Any]:
-            return self._transport.link.read("store.read", left_s, *call)
-
-        return await self._call(carry, options, method, args)
+    def _read_remote(self, method: str, options: dict[str, Any], *args: Any) -> Awaitable[Any]:
+        return self._call(self._transport.link.read, "store.read", options, method, args)
 
     @resends_refusals
     async def put(self, key: str, value: Any, **options: Any) -> Receipt:

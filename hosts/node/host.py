@@ -64,7 +64,6 @@ from quorate.hosts.node.partition.partition import Partition
 from quorate.hosts.node.runtime.dependencies import HostDependencies
 from quorate.hosts.node.runtime.runtime import Runtime
 from quorate.hosts.node.runtime.upgrade_check import check_before_opening, member_below_floor
-from quorate.hosts.queues.queue import Queue
 from quorate.hosts.queues.workers import Workers
 from quorate.hosts.runs.runs import Runs
 from quorate.hosts.settings.config import SHARED, Settings, check_host_id, make_settings
@@ -72,8 +71,6 @@ from quorate.hosts.settings.default_timeouts import REMOVE_TIMEOUT_S
 from quorate.hosts.settings.interpreter import tune_interpreter
 from quorate.hosts.settings.keywords import CacheKeywords, HostSettings
 from quorate.hosts.settings.value_checks import check_placeholder, checked_path
-from quorate.hosts.topics.topic import Topic
-from quorate.hosts.topics.topics import Topics
 
 if TYPE_CHECKING:
     from quorate.hosts.node.backup.info import BackupInfo
@@ -505,16 +502,6 @@ class Host(Client, PublicApi):
     @property
     def _guards(self) -> Guards:
         return self.runtime.guards
-
-    def _queue(self, *args: Any, **options: Any) -> Queue[Any]:
-        return Queue(self.runtime.group, self.runtime.queues, *args, **options)
-
-    def _topic(self, name: str, kind: Any, **limits: float | None) -> Topic[Any]:
-        return Topic(self._topics, name, kind, **limits)
-
-    @property
-    def _topics(self) -> Topics:
-        return self.runtime.topics
 
     @property
     def _workers(self) -> Workers:

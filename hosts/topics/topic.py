@@ -1,14 +1,13 @@
 """The public API of topics: `Topic` and `TopicWatch`.
 
+A handle calls a `TopicService`: directly on a host, and through the connection on a client.
 Creating a handle sends nothing. Its options are sent to the cluster when it is first used.
 """
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Callable
-from itertools import islice
 from typing import Any, Generic, Self, TypeVar, Unpack
 
 from quorate.consistency.store.options import UpdateOptions
@@ -16,23 +15,19 @@ from quorate.consistency.store.receipts import Receipt
 from quorate.core.calls.acting_instance import acting_instance, refuse_if_replaced
 from quorate.core.calls.background_calls import call_context, resend, wait_for_earlier_turns
 from quorate.core.calls.public_api import PublicApi
-from quorate.core.calls.retry import OutcomeTracker, Retry, retry_of
-from quorate.core.coordination.kv import KV
+from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError, WrongType
-from quorate.core.machine.patterns import Pattern
+from quorate.core.group.transport import GroupTransport
 from quorate.core.system.fence import write_in_flight
 from quorate.core.values import typed
 from quorate.hosts.agents.model.topic_messages import Message, check_word, value_type_of
 from quorate.hosts.topics import attempts, dead_letters, rows
 from quorate.hosts.topics.dead_letters import FailedMessage
-from quorate.hosts.topics.declarations import read_handler
 from quorate.hosts.topics.members import Member
-from quorate.hosts.topics.message_index import CHECK_ENTRIES
 from quorate.hosts.topics.publisher import draft_of
 from quorate.hosts.topics.remote_groups import ConsumerGroupId
-from quorate.hosts.topics.subject_index import SubjectIndex
-from quorate.hosts.topics.topics import Topics
-from quorate.hosts.topics.watch import Reader, place_of
+from quorate.hosts.topics.topic_service import TopicRef, TopicService
+from quorate.hosts.topics.watch import Reader
 from quorate.hosts.user_code.call_user_code import call_function
 
 T = TypeVar("T")
@@ -50,15 +45,6 @@ def check_options(name: str, options: dict[str, float | None]) -> dict[str, floa
         if value > rows.KEPT_MOST[option]:
             raise LimitExceeded(f"{text}; the limit is {rows.KEPT_MOST[option]}")
     return given
-
-
-def check_policy(group: str, retry: Retry | int | None, timeout: float | None) -> Retry:
-    """Return the retry policy of a watch. Raises `UsageError`."""
-    if not group and (retry is not None or timeout is not None):
-        raise UsageError("retry= and timeout= apply to consumer groups: pass group= too")
-    if timeout is not None and (type(timeout) not in (int, float) or not 0 < timeout < math.inf):
-        raise UsageError(f"timeout= takes a positive number of seconds, not {timeout!r:.60}")
-    return retry_of(retry) or attempts.RETRY
 
 
 class Topic(Generic[T]):
@@ -79,18 +65,18 @@ class Topic(Generic[T]):
     """
 
     def __init__(
-        self, topics: Topics, name: str, kind: typed.TypeForm[T], **options: float | None
+        self,
+        group: GroupTransport,
+        service: TopicService,
+        name: str,
+        kind: typed.TypeForm[T],
+        **options: float | None,
     ) -> None:
         self.name = check_word(name, "topic")
-        self._topics, self._kind = topics, typed.check_type(kind)
-        self._group = topics.background.group
-        self._options = self._given = check_options(name, options)
-
-    def _use(self) -> None:
-        self._topics.background.check()
-        if self._options:
-            self._topics.declared.options(self.name, self._options)
-            self._options = {}
+        self._group = group
+        self._service = service
+        self._kind = typed.check_type(kind)
+        self._ref = TopicRef(name, check_options(name, options))
 
     async def publish(self, subject: str, value: T, **update: Unpack[UpdateOptions]) -> Receipt:
         """Publish a message.
@@ -124,10 +110,9 @@ class Topic(Generic[T]):
                 f"the topic {self.name!r} is reserved for the cluster's own events: publish on "
                 "another topic"
             )
-        self._use()
         draft = draft_of(self.name, subject, value, self._kind)
         with write_in_flight():
-            return await self._topics.publisher.publish(self.name, draft, update)
+            return await self._service.publish(self._ref, draft, update)
 
     def watch(
         self,
@@ -157,18 +142,21 @@ class Topic(Generic[T]):
             UsageError: An argument is invalid, or `retry` or `timeout` is given without `group`.
         """
         pattern = check_word(pattern, "pattern")
-        group = group and check_word(group, "group")
-        place = None if after is None else place_of(after)
-        policy = check_policy(group, retry, timeout)
-
-        def begin() -> TopicWatch[T]:
-            self._use()
-            if not group:
-                return TopicWatch(self._topics.reader(self.name, pattern, place), self._kind)
-            which = ConsumerGroupId(self.name, group, pattern)
-            return TopicWatch(self._topics.member(which, place, policy, timeout), self._kind)
-
-        return self._group.own_loop.call(begin)
+        if not group and (retry is not None or timeout is not None):
+            raise UsageError("retry= and timeout= apply to consumer groups: pass group= too")
+        if not group:
+            return TopicWatch(self._service.reader(self._ref, pattern, after), self._kind)
+        if timeout is not None and (
+            type(timeout) not in (int, float) or not 0 < timeout < math.inf
+        ):
+            raise UsageError(f"timeout= takes a positive number of seconds, not {timeout!r:.60}")
+        which = ConsumerGroupId(self.name, check_word(group, "group"), pattern)
+        policy = retry_of(retry) or attempts.RETRY
+        return self._group.own_loop.call(
+            lambda: TopicWatch(
+                self._service.member(self._ref, which, after, policy, timeout), self._kind
+            )
+        )
 
     async def info(self, *, timeout: float | None = None) -> dict[str, Any]:
         """Describe the topic's contents, options and subscribers.
@@ -183,44 +171,7 @@ class Topic(Generic[T]):
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-        self._use()
-        now = self._group.clock.monotonic
-        until = now() + self._group.seconds(timeout)
-        await self._topics.declared.wait(until)
-        await self._group.read_point("linearizable", max(0.0, until - now()))
-        groups: dict[str, dict[str, Any]] = {}
-        wanted = SubjectIndex[tuple[str, int]]()
-        async for key, (name, pattern, at, *_) in rows.scan(self._group, rows.GROUP, self.name):
-            groups[key] = {"name": name, "pattern": pattern, "waiting": 0, "taken": 0}
-            wanted.add(Pattern(pattern), (key, at))
-        async for key, _ in rows.scan(self._group, rows.CLAIM, self.name):
-            if group := groups.get(rows.GROUP + key[1:].rpartition("*")[0]):
-                group["taken"] += 1
-        log = await self._topics.logs.of(self.name)
-        machine = self._group.machine
-        first = min((at for _, at in wanted.all()), default=log.last)
-        handlers = map(read_handler, rows.under(machine, rows.HANDLER, self.name).values())
-        info = {
-            "name": self.name,
-            "messages": len(log.entries),
-            "size_bytes": log.size_bytes,
-            "cursor": str(log.last),
-            **rows.options_of(machine, self.name),
-            "groups": list(groups.values()),
-            "handlers": [
-                {"kind": one.kind, "method": one.method, "pattern": one.pattern, "agent": one.agent}
-                for one in handlers
-            ],
-        }
-        last = log.last
-        page_entries = max(1, CHECK_ENTRIES // max(1, len(groups)))
-        while first < last and (page := list(islice(log.after(first), page_entries))):
-            for entry in page:
-                for key, at in wanted.of(entry.subject):
-                    groups[key]["waiting"] += at < entry.position
-            first = page[-1].position
-            await asyncio.sleep(0)
-        return info
+        return await self._service.info(self._ref, timeout)
 
     async def dead_letters(
         self, group: str = "", *, timeout: float | None = None
@@ -245,10 +196,7 @@ class Topic(Generic[T]):
         return found
 
     async def _dead_page(self, group: str, after: str, timeout: float | None) -> dead_letters.Page:
-        group = group and check_word(group, "group")
-        self._use()
-        await self._group.read_point("linearizable", timeout)
-        return await dead_letters.page(self._topics.background, self.name, group, after)
+        return await self._service.dead_letters(self._ref, timeout, group, after)
 
     async def retry(self, id: str, *, timeout: float | None = None) -> bool:
         """Give a dead letter back to its consumer group and reset its attempt count.
@@ -264,9 +212,7 @@ class Topic(Generic[T]):
             UsageError: `id` is malformed.
             Unavailable: No majority answered in time.
         """
-        self._use()
-        seconds = self._group.seconds(timeout)
-        return await dead_letters.retry(self._topics.background, self.name, id, seconds)
+        return await self._service.retry(self._ref, timeout, dead_letters.check_id(id))
 
     async def forget(self, listener: str, *, timeout: float | None = None) -> bool:
         """Delete a consumer group with its dead letters, or the handlers of a removed agent class.
@@ -281,20 +227,7 @@ class Topic(Generic[T]):
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-        self._use()
-        now = self._group.clock.monotonic
-        until = now() + self._group.seconds(timeout)
-        machine = await self._group.read_point("linearizable", timeout)
-        gone: list[str] = []
-        of_groups = (rows.CLAIM, rows.DEAD, rows.COPY, rows.IDLE, rows.MISSED, rows.GROUP)
-        for kinds in (of_groups, (rows.PATTERN,), (rows.RESTART,), (rows.HANDLER,)):
-            for key, kept in rows.under(machine, kinds[-1], self.name).items():
-                gone += [kind + key[1:] for kind in kinds if kept[0] == listener]
-        kv = KV(self._group, rows.NAMESPACE)
-        for at, prefix in enumerate(gone):
-            with OutcomeTracker(may_be_applied=at > 0):
-                await kv.delete_prefix(prefix, timeout=max(0.0, until - now()))
-        return bool(gone)
+        return await self._service.forget(self._ref, timeout, listener)
 
     async def purge(self, *, timeout: float | None = None) -> int:
         """Delete all messages, including those that wait for a retry.
@@ -311,8 +244,7 @@ class Topic(Generic[T]):
         Raises:
             Unavailable: The call did not finish in time. Repeat it to finish.
         """
-        self._use()
-        return await self._topics.deleter.purge(self.name, timeout)
+        return await self._service.purge(self._ref, timeout)
 
     async def delete(self, *, timeout: float | None = None) -> bool:
         """Delete the topic's messages, options, consumer groups and dead letters.
@@ -329,12 +261,11 @@ class Topic(Generic[T]):
         Raises:
             Unavailable: The call did not finish in time. Repeat it to finish.
         """
-        self._topics.background.check()
-        self._options = self._given  # the next use creates the topic with them
-        return await self._topics.deleter.delete(self.name, timeout)
+        self._ref.declared_in = None  # the next use creates the topic with its options
+        return await self._service.delete(self.name, timeout)
 
     def __repr__(self) -> str:
-        return f"<Topic {self.name!r} at {self._group.host_id!r}>"
+        return f"<Topic {self.name!r} {self._service.location}>"
 
 
 class TopicWatch(PublicApi, Generic[T]):

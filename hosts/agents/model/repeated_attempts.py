@@ -272,14 +272,13 @@ class IdempotentAttempt(Attempt):
         if options.get("consistency") not in (None, "strong"):
             return None
         topic, values = handle_of(call, args)
-        transport = getattr(topic, "_transport", None) or topic._group
         named = {name: options[name] for name in ("subject", "value") if name in options}
         content, effect = (
             arguments_digest(values, named, "publish"),
             self._effect(call, args, options),
         )
         return self.once_under(
-            options.get("request_id"), transport, f"publish {topic.name}", content, effect
+            options.get("request_id"), topic._group, f"publish {topic.name}", content, effect
         )
 
     def _effect(self, call: Callable[..., Any], args: tuple[Any, ...], options: Options) -> Effect:

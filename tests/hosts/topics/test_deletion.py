@@ -166,7 +166,7 @@ async def test_an_idle_member_of_a_deleted_group_shares_its_claims_with_a_new_me
         await old.done()
         await host.topic("t").delete()
         await asyncio.sleep(70)  # tidy-ok: virtual time, until the indexes are dropped
-        assert not host._topics.has_groups
+        assert not host.runtime.topics.has_groups
         new = host.topic("t").watch("*", group="g", after=0)
         for value in (1, 2, 3):
             await host.topic("t").publish("n", value, consistency="strong")
