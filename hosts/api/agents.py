@@ -853,14 +853,13 @@ class Agents(PublicApi):
 
     def _check_args(self, cls: Any, name: str, args: Mapping[str, Any] | None) -> None:
         if args and not isinstance(cls, Blueprint):
-            found = self._classes.get(cls) if isinstance(cls, str) else self._classes.of(cls)
-            self._given_args.check(found, name, args)
+            self._given_args.check(self._classes.loaded(cls), name, args)
 
     def _known(self, cls: Any, name: str, start: Start | None) -> Any:
         """Return a typed proxy. If `start` is None, the proxy never starts the agent."""
         if isinstance(cls, Blueprint):
             return cls.found_as(self._known, self._classes, name, start)
-        found = self._classes.get(cls) if isinstance(cls, str) else self._classes.of(cls)
+        found = self._classes.loaded(cls)
         kind, methods = (cls, {}) if found is None else (found.kind, found.methods)
         if start is None:
             if not any(method.signature for method in methods.values()):

@@ -54,7 +54,7 @@ class RemoteAgents(Agents):
         groups: RemoteGroups,
     ) -> None:
         self._transport = transport
-        self._group = cast(Any, transport)  # it has the methods that `watch` uses
+        self._group = cast(Any, transport)  # it has the method that `watch` uses
         self._owners = owners
         self._calls = cast(Calls, calls)  # it has the methods that proxies use
         self._classes = Classes(AgentBaseTypes(Agent, AgentProxy))
@@ -64,8 +64,8 @@ class RemoteAgents(Agents):
         self._topic = partial(Topic, transport, cast(Any, RemoteTopicService(groups)))
 
     def _kind(self, cls: Any) -> tuple[str, dict[str, Method]]:
-        """Return a class's kind and methods. A class given as a string is not imported here."""
-        found = self._classes.get(cls) if isinstance(cls, str) else self._classes.of(cls)
+        """Return a class's kind and methods."""
+        found = self._classes.loaded(cls)
         return (cls, {}) if found is None else (found.kind, found.methods)
 
     def _known(self, cls: Any, name: str, start: Start | None) -> Any:

@@ -1,4 +1,4 @@
-"""Implements `client.runs` by forwarding calls to the `Runs` of a host, which documents them.
+"""Forwards the calls of `client.runs` and of its run handles to a host.
 
 Where a host reads a run's state from memory, a client returns the last state that it received.
 """
@@ -6,39 +6,33 @@ Where a host reads a run's state from memory, a client returns the last state th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Never, TypeVar, Unpack, cast
+from functools import partial
+from typing import Any, TypeVar, Unpack, cast
 
 from quorate.core.calls.background_calls import call_context
-from quorate.core.calls.local_pages import LocalPages
-from quorate.core.calls.pagination import Page, Pages, check_limit, following
+from quorate.core.calls.pagination import Page, Pages, following
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.values import codec
-from quorate.core.values.value_checks import zero_if_passed
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo
 from quorate.hosts.agents.model.envelope import encode_call
 from quorate.hosts.client.host_only import refuses_the_rest
+from quorate.hosts.client.operations import request
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.operations.table import WIRE_PREFIX
-from quorate.hosts.runs.concurrency_keys import check_key, check_not_limited
-from quorate.hosts.runs.listing import Order, Query
+from quorate.hosts.runs.concurrency_keys import check_not_limited
+from quorate.hosts.runs.listing import Query
 from quorate.hosts.runs.result_metadata import read_result, with_note
 from quorate.hosts.runs.rows import check_channel
 from quorate.hosts.runs.run import Run
-from quorate.hosts.runs.runs import (
-    PAGE_ROWS_MAX,
-    Runs,
-    _Call,  # pyright: ignore[reportPrivateUsage]  # of the class that is inherited from
-    _taken,  # pyright: ignore[reportPrivateUsage]  # the same
-    check_retention,
-)
+from quorate.hosts.runs.run_service import RunCall, RunStart, converter_of
 from quorate.hosts.runs.schedules import Schedule
 from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page
 from quorate.hosts.runs.watch import RunPieces, RunWatch
-from quorate.hosts.user_code.value_validation import check_id, encoded
+from quorate.hosts.user_code.value_validation import encoded
 
 R = TypeVar("R")
 Heard = dict[str, Any] | NotFound | None
@@ -92,8 +86,9 @@ class RemoteRun(Run[R]):
         timeout: float | None = None,
     ) -> dict[str, Any]:
         check_page(offset, limit)
-        fields = {"id": self.id, "limit": limit} | ({} if offset is None else {"offset": offset})
-        return await self._transport.ask(WIRE_PREFIX + "runs.timeline", timeout, None, fields)
+        return await request(
+            self._transport, "runs.timeline", timeout, id=self.id, offset=offset, limit=limit
+        )
 
     async def _ask_again(self) -> None:
         link, before = self._transport.link, self.heard
@@ -122,8 +117,7 @@ class RemoteRun(Run[R]):
         self.heard = await self._transport.order("run.retry", self.id, step, **change)
 
     async def delete(self, *, timeout: float | None = None) -> bool:
-        name, seconds = WIRE_PREFIX + "runs.delete", self._transport.seconds(timeout)
-        answer = await self._transport.link.change(name, seconds, None, {"id": self.id})
+        answer = await request(self._transport, "runs.delete", timeout, writes=True, id=self.id)
         self.heard = NotFound(f"run {self.id!r} was deleted")
         return answer["deleted"]
 
@@ -147,14 +141,16 @@ def _schedule(row: Any) -> Schedule:
     return schedule
 
 
-@refuses_the_rest("runs", "pause_schedule", "resume_schedule", "schedules", "answer_of")
-class RemoteRuns(Runs):
-    """Starts, finds and schedules runs through a connected host. See `Runs`."""
+class RemoteRunService:
+    """Provides the methods of `RunService`."""
 
     def __init__(self, transport: RemoteTransport) -> None:
         self._transport = transport
+        self._request = partial(request, transport)
+        self.handle: Callable[..., Run[Any]] = partial(RemoteRun, transport)
+        self.forget = partial(transport.order, "runs.forget")
 
-    async def _order(self, name: str, call: _Call, change: WriteKeywords, *more: Any) -> Any:
+    async def _order(self, name: str, call: RunCall, change: WriteKeywords, *more: Any) -> Any:
         now = self._transport.clock.monotonic
         until = now() + self._transport.seconds(change.get("timeout"))
         body = encode_call(call.args, call.kwargs, call.method)
@@ -166,119 +162,59 @@ class RemoteRuns(Runs):
         return await self._transport.order(name, message, *more, **change)
 
     async def start(
-        self,
-        call: Awaitable[R],
-        *misplaced: Never,
-        delay: float = 0,
-        key: str | None = None,
-        key_limit: int | None = None,
-        **change: Unpack[WriteKeywords],
-    ) -> Run[R]:
-        taken = _taken(call, "runs.start()", misplaced)
-        delay = zero_if_passed(delay)  # hosts of the previous release refuse a negative one
-        named = change.get("request_id") or taken.options.get("request_id")
-        change["request_id"] = named or f"{self._transport.rng.getrandbits(80):020x}"
-        key, limit = check_key(key, key_limit)
-        if key:
-            limits = key, limit or taken.known.key_limit_runs or None
-            id_, heard = await self._order("runs.start_keyed", taken, change, delay, *limits)
+        self, call: RunCall, start: RunStart, timeout: float | None, retry: Retry | int | None
+    ) -> Run[Any]:
+        change: WriteKeywords = {"timeout": timeout, "request_id": start.id, "retry": retry}
+        if start.key:
+            limits = start.key, start.key_limit_runs or None
+            id_, heard = await self._order("runs.start_keyed", call, change, start.delay_s, *limits)
         else:
-            check_not_limited(None, taken.known.key_limit_runs)
-            id_, heard = await self._order("runs.start", taken, change, delay)
-        run = self.known(id_, {KNOWN: taken.known})
-        run.heard = heard
-        return run
+            check_not_limited(None, start.key_limit_runs)
+            id_, heard = await self._order("runs.start", call, change, start.delay_s)
+        return self.handle(id_, converter_of(call.known), heard)
 
-    async def schedule(
-        self,
-        name: str,
-        call: Awaitable[Any],
-        *misplaced: Never,
-        every: float | str,
-        tz: str = "UTC",
-        overlap: bool = True,
-        **change: Unpack[WriteKeywords],
-    ) -> None:
-        taken = _taken(call, "runs.schedule()", misplaced)
-        await self._order("runs.schedule", taken, change, name, (every, tz, bool(overlap)))
+    async def schedule(self, call: RunCall, name: str, when: object, change: WriteKeywords) -> None:
+        await self._order("runs.schedule", call, change, name, when)
 
-    async def forget(self, name: str, **change: Unpack[WriteKeywords]) -> None:
-        await self._transport.order("runs.forget", name, **change)
-
-    async def _set_paused(self, name: str, change: WriteKeywords, *, is_paused: bool) -> None:
+    async def set_paused(self, name: str, change: WriteKeywords, *, is_paused: bool) -> None:
         operation = "runs.pause_schedule" if is_paused else "runs.resume_schedule"
         await self._transport.order(WIRE_PREFIX + operation, {"name": name}, **change)
 
-    async def _read_schedules(
-        self, after: str, limit: int, timeout: float | None
-    ) -> Sequence[Schedule]:
+    async def schedules(self, after: str, limit: int, timeout: float | None) -> Sequence[Schedule]:
         link, seconds = self._transport.link, self._transport.seconds(timeout)
         try:
             return list(map(_schedule, await link.read("runs.schedules", seconds, after, limit)))
         except LimitExceeded:  # the answer has no cursor, so the host cannot truncate it
             if limit == 1:
                 raise
-        rows = await self._read_schedules(after, limit // 2, timeout)
+        rows = await self.schedules(after, limit // 2, timeout)
         if isinstance(rows, Page):
             return rows
         return Page(rows, following(rows, limit // 2, lambda one: one.name))
 
-    async def retention(self, *, timeout: float | None = None) -> float:
+    async def retention(self, timeout: float | None) -> float:
         return (await self._request("runs.retention", timeout))["seconds"]
 
-    async def set_retention(self, seconds: float, **change: Unpack[WriteKeywords]) -> None:
-        fields = {"seconds": check_retention(seconds)}
-        await self._transport.order(WIRE_PREFIX + "runs.set_retention", fields, **change)
+    async def set_retention(self, seconds: float, change: WriteKeywords) -> None:
+        await self._transport.order(
+            WIRE_PREFIX + "runs.set_retention", {"seconds": seconds}, **change
+        )
 
-    def get(self, id: str) -> Run[Any]:
-        return RemoteRun(self._transport, check_id(id), None)
-
-    def known(self, id_: str, options: dict[str, Any] | None) -> RemoteRun[Any]:
-        known: ProxyTypeInfo | None = (options or {}).get(KNOWN)
-        signature = None if known is None else known.signature
-        return RemoteRun(self._transport, id_, None if signature is None else signature.made)
-
-    def list(
-        self,
-        pattern: str = "*",
-        *,
-        status: str = "",
-        agent: str = "",
-        since: float | None = None,
-        until: float | None = None,
-        order: Order = "id",
-        after: str = "",
-        limit: int | None = None,
-    ) -> LocalPages[Run[Any]]:
-        link, query = self._transport.link, Query(pattern, status, agent, since, until, order)
-
+    def list(self, query: Query, after: str, limit: int | None) -> Pages[Run[Any]]:
         async def read(after: str, size: int) -> Page[Run[Any]]:
-            if query == Query(pattern, status):  # only this call returns a cursor
-                rows, *more = await link.read(
-                    "runs.list", link.timeout_s, pattern, status, after, size
-                )
+            basic = query.pattern, query.status
+            if query == Query(*basic):  # only this call returns a cursor
+                rows, *more = await self._transport.ask("runs.list", None, *basic, after, size)
             else:
-                check_limit(limit, PAGE_ROWS_MAX)
-                fields = query.checked(after)._asdict()
-                found = await self._request("runs.list", None, **fields, after=after, limit=size)
+                found = await self._request(
+                    "runs.list", None, **query._asdict(), after=after, limit=size
+                )
                 rows, more = found["runs"], [found["after"]]
-            return Page(
-                (RemoteRun[Any](self._transport, row["id"], None, row) for row in rows), *more
-            )
+            return Page((self.handle(row["id"], None, row) for row in rows), *more)
 
-        return cast(LocalPages[Run[Any]], Pages(read, after, limit, "runs.list"))
+        return Pages(read, after, limit, "runs.list")
 
-    async def count(
-        self,
-        *,
-        agent: str = "",
-        since: float | None = None,
-        until: float | None = None,
-        timeout: float | None = None,
-    ) -> dict[str, int]:
-        Query(agent=agent, since=since, until=until).checked()
-        return await self._request("runs.count", timeout, agent=agent, since=since, until=until)
-
-    async def _request(self, operation: str, timeout: float | None, **fields: Any) -> Any:
-        given = {name: value for name, value in fields.items() if value is not None}
-        return await self._transport.ask(WIRE_PREFIX + operation, timeout, None, given)
+    async def count(self, query: Query, timeout: float | None) -> dict[str, int]:
+        return await self._request(
+            "runs.count", timeout, agent=query.agent, since=query.since, until=query.until
+        )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final, cast
 
 from quorate.core.coordination.claims import Claims
 from quorate.core.coordination.guards.guards import Guards
@@ -24,9 +24,10 @@ from quorate.hosts.client.connection import NEW_GROUP
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.dial import process_name
 from quorate.hosts.client.queues import RemoteJobs
-from quorate.hosts.client.runs import RemoteRuns
+from quorate.hosts.client.runs import RemoteRunService
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.operations import table as table
+from quorate.hosts.runs.runs import Runs
 
 GIVE_UP_S: Final = 2.0
 """The time limit for revoking leases at shutdown. Leases that are not revoked expire."""
@@ -46,7 +47,7 @@ class ClientServices:
         self.claims = Claims(transport, self.leases, ttl_s, name=process)
         self.guards = Guards(transport, self.leases)
         self.owners = OwnerLeases(transport, "(a client)", ttl_s)
-        self.runs = RemoteRuns(transport)
+        self.runs = Runs(transport, cast(Any, RemoteRunService(transport)))
         self.calls = RemoteCalls(transport, self.runs)
         suspects = CrashIsolation()
         self.jobs = RemoteJobs(transport, suspects)

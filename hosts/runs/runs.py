@@ -1,78 +1,48 @@
 """`host.runs`: the API for starting, finding and scheduling runs (durable workflows).
 
-One Raft command starts a run. From then on, the host of its agent executes it.
+It checks arguments, and calls a `RunService`: directly on a host, and through the connection on a
+client.
 """
 
 from __future__ import annotations
 
-import asyncio
 import inspect
-from collections.abc import Awaitable, Sequence
-from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, Never, TypeVar, Unpack, cast
+from collections.abc import Awaitable
+from typing import Any, Never, TypeVar, Unpack, cast
 
-from quorate.core.calls.background_calls import until_answered
 from quorate.core.calls.local_pages import LocalPages
 from quorate.core.calls.pagination import Page, Pages, check_limit, paged
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import Retry
 from quorate.core.coordination.guard_and_barrier_rows import check_number
 from quorate.core.errors import RunStarted, UsageError
-from quorate.core.group import fingerprints
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.machine import commands, results
-from quorate.core.values import codec
+from quorate.core.group.transport import GroupTransport
 from quorate.core.values.value_checks import zero_if_passed
-from quorate.hosts.agents.messaging.invocation import Invocation, StartChild, wait_for_run
-from quorate.hosts.agents.messaging.proxy_types import KNOWN, ProxyTypeInfo, split_type_info
-from quorate.hosts.agents.model.envelope import encode_call
-from quorate.hosts.agents.model.message import MIN_VERSION
+from quorate.hosts.agents.messaging.invocation import Invocation, wait_for_run
+from quorate.hosts.agents.messaging.proxy_types import KNOWN, split_type_info
 from quorate.hosts.agents.model.names import check_durable
 from quorate.hosts.runs import retention
-from quorate.hosts.runs.call_scopes import current_scope
 from quorate.hosts.runs.concurrency_keys import (
     check_key,
-    check_not_exclusive,
-    check_not_limited,
 )
-from quorate.hosts.runs.listing import Listing, Order, Query
+from quorate.hosts.runs.listing import Order, Query
 from quorate.hosts.runs.run import Run
-from quorate.hosts.runs.schedule_times import ScheduleRow
+from quorate.hosts.runs.run_service import RunCall, RunService, RunStart, converter_of
 from quorate.hosts.runs.schedules import (
-    BODY_BYTES_MAX,
     Schedule,
-    Schedules,
     check_schedule_name,
 )
-from quorate.hosts.runs.sliced_pages import read_at_once
 from quorate.hosts.runs.steps import check_seconds
-from quorate.hosts.user_code.value_validation import check_id, check_size
-
-if TYPE_CHECKING:
-    from quorate.hosts.agents.directory.directory import Directory
-    from quorate.hosts.agents.model.context import AgentContext
-    from quorate.hosts.runs.index import RunIndex
-    from quorate.hosts.runs.local_runs import LocalRuns
+from quorate.hosts.user_code.value_validation import check_id
 
 R = TypeVar("R")
 PAGE_ROWS_MAX = 100_000
-SLICE_SCHEDULES = 200
-"""The schedules that are read in one iteration of the event loop."""
 
 
-class _Call(NamedTuple):
-    """A call of a durable method, taken from a proxy before it was sent."""
-
-    agent: str
-    method: str
-    args: tuple[Any, ...]
-    kwargs: dict[str, Any]
-    options: dict[str, Any]
-    known: ProxyTypeInfo
-    start_child: StartChild | None
-
-
-def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bool = True) -> _Call:
+def _taken(
+    call: object, what: str, misplaced: tuple[object, ...], *, starts: bool = True
+) -> RunCall:
     """Extract the agent, method and arguments from an unsent call.
 
     Inside a run, the call may become a child run only if the caller `starts` it now.
@@ -95,13 +65,7 @@ def _taken(call: object, what: str, misplaced: tuple[object, ...], *, starts: bo
     _, name, method, options = to
     check_durable(name, method)
     options, known = split_type_info(options, args, kwargs)
-    return _Call(name, method, args, kwargs, options, known, start_child)
-
-
-def check_retention(seconds: float) -> float:
-    """Return the retention as a float. Raises `UsageError`."""
-    low, high = retention.RETENTION_MIN_S, retention.RETENTION_MAX_S
-    return float(check_number("the retention of runs in seconds", seconds, low, high))
+    return RunCall(name, method, args, kwargs, options, known, start_child)
 
 
 class Runs(PublicApi):
@@ -128,21 +92,9 @@ class Runs(PublicApi):
 
     _quorate_hidden = "answer_of known"
 
-    def __init__(
-        self,
-        world: AgentContext,
-        here: LocalRuns,
-        schedules: Schedules,
-        directory: Directory,
-        index: RunIndex,
-        *,
-        starts_children: bool = False,
-    ) -> None:
-        self._index, self._starts_children = index, starts_children
-        self._schedules = schedules
-        self._group = world.group
-        self._here = here
-        self._directory = directory
+    def __init__(self, group: GroupTransport, service: RunService) -> None:
+        self._group = group
+        self._service = service
 
     async def start(
         self,
@@ -185,46 +137,14 @@ class Runs(PublicApi):
             Refused: The ID belongs to a run of another agent or method.
             Unavailable: The cluster did not answer in time.
         """
-        taken, group = _taken(call, "runs.start()", misplaced), self._group
+        taken = _taken(call, "runs.start()", misplaced)
         delay_s = check_seconds("delay=", zero_if_passed(delay)) or 0.0
         key, limit = check_key(key, key_limit)
         limit = limit or taken.known.key_limit_runs
         named = request_id or taken.options.get("request_id")
-        id_ = check_id(named or f"{group.rng.getrandbits(80):020x}")
-        if taken.start_child:
-            is_independent = not self._starts_children
-            if child := await taken.start_child(named or "", delay_s, key, limit, is_independent):
-                return self.known(child, {KNOWN: taken.known})
-
-        async def attempt(left_s: float) -> None:
-            left_s = await self._prepare(taken, left_s, is_timed=bool(delay_s or key), key=key)
-            await self._here.begin(
-                *taken[:4],
-                id_,
-                delay_s,
-                left_s,
-                key,
-                limit,
-                min_version=taken.options.get(MIN_VERSION, 0),
-                caller=fingerprints.caller() if named else fingerprints.UNKNOWN_CALLER,
-            )
-
-        start = partial(group.once.again, attempt, timeout=timeout, request_id=id_, retry=retry)
-        await (until_answered(start, has_timeout=bool(timeout)) if current_scope() else start())
-        return self.known(id_, {KNOWN: taken.known})
-
-    async def _prepare(self, call: _Call, left_s: float, *, is_timed: bool, key: str = "") -> float:
-        """Learn the time, and start a missing agent if the proxy can. Returns the seconds left."""
-        now = self._group.clock.monotonic
-        until = now() + left_s
-        if is_timed:  # a host that has just started does not know the time yet
-            await self._group.read_time_ms(left_s)
-        if call.known.starts is not None and self._directory.lookup(call.agent) is None:
-            await call.known.starts(until)
-        await self._directory.check_class(call.agent, call.known.kind, until)
-        if key:  # the run must join its key's line behind all earlier starts
-            await self._group.read_point("linearizable", max(0.0, until - now()))
-        return max(0.0, until - now())
+        id_ = check_id(named or f"{self._group.rng.getrandbits(80):020x}")
+        start = RunStart(id_, bool(named), delay_s, key, limit)
+        return await self._service.start(taken, start, timeout, retry)
 
     async def schedule(
         self,
@@ -257,30 +177,8 @@ class Runs(PublicApi):
             Unavailable: The cluster did not answer in time.
         """
         taken = _taken(call, "runs.schedule()", misplaced, starts=False)
-        check_schedule_name(name)
-        body = encode_call(taken.args, taken.kwargs, taken.method)
-        check_size(body, f"the call of schedule {name!r}", BODY_BYTES_MAX)
-        row = ScheduleRow(
-            taken.agent,
-            taken.method,
-            body,
-            every,
-            tz,
-            bool(overlap),
-            min_version=taken.options.get(MIN_VERSION, 0),
-        )
-        method = self._here.method_of(taken.agent, taken.method)
-        if overlap:
-            check_not_limited(method, taken.known.key_limit_runs)
-        else:
-            check_not_exclusive(method, "overlap=False")
-        self._schedules.planned(row)  # refuse a wrong `every` or `tz` at once
-
-        async def attempt(left_s: float) -> None:
-            left_s = await self._prepare(taken, left_s, is_timed=True)
-            await self._schedules.set(name, self._schedules.planned(row), left_s)
-
-        await self._group.once.again(attempt, **change)
+        when = every, tz, bool(overlap)
+        await self._service.schedule(taken, check_schedule_name(name), when, change)
 
     async def forget(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         """Delete a schedule, if it exists. Runs that it has already started continue.
@@ -293,8 +191,7 @@ class Runs(PublicApi):
             UsageError: The name is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        attempt = partial(self._schedules.set, check_schedule_name(name), None)
-        await self._group.once.again(attempt, **change)
+        await self._service.forget(check_schedule_name(name), **change)
 
     async def pause_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         """Skip the times of a schedule until it is resumed. Its open runs continue.
@@ -308,7 +205,7 @@ class Runs(PublicApi):
             UsageError: The name is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        await self._set_paused(check_schedule_name(name), change, is_paused=True)
+        await self._service.set_paused(check_schedule_name(name), change, is_paused=True)
 
     async def resume_schedule(self, name: str, **change: Unpack[WriteKeywords]) -> None:
         """Let a paused schedule start runs again, from its next time on.
@@ -322,11 +219,7 @@ class Runs(PublicApi):
             UsageError: The name is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        await self._set_paused(check_schedule_name(name), change, is_paused=False)
-
-    async def _set_paused(self, name: str, change: WriteKeywords, *, is_paused: bool) -> None:
-        attempt = partial(self._schedules.set_paused, name, is_paused=is_paused)
-        await self._group.once.again(attempt, **change)
+        await self._service.set_paused(check_schedule_name(name), change, is_paused=False)
 
     def schedules(
         self, *, after: str = "", limit: int | None = None, timeout: float | None = None
@@ -347,25 +240,12 @@ class Runs(PublicApi):
         """
         check_limit(limit, PAGE_ROWS_MAX)
         return paged(
-            lambda at, size: self._read_schedules(at, size, timeout),
+            lambda at, size: self._service.schedules(at, size, timeout),
             after,
             limit,
             "runs.schedules",
             lambda one: one.name,
         )
-
-    async def _read_schedules(
-        self, after: str, limit: int, timeout: float | None
-    ) -> Sequence[Schedule]:
-        await self._group.read_point("linearizable", timeout)
-        found: list[Schedule] = []
-        while True:
-            part = self._schedules.read(after, min(SLICE_SCHEDULES, limit - len(found)))
-            found += part
-            if len(part) < SLICE_SCHEDULES or len(found) == limit:
-                return found
-            after = part[-1].name
-            await asyncio.sleep(0)
 
     async def retention(self, *, timeout: float | None = None) -> float:
         """Return how long the cluster keeps a run after it has ended.
@@ -379,7 +259,7 @@ class Runs(PublicApi):
         Raises:
             Unavailable: The cluster did not answer in time.
         """
-        return retention.retention_s(await self._group.read_point("linearizable", timeout))
+        return await self._service.retention(timeout)
 
     async def set_retention(self, seconds: float, **change: Unpack[WriteKeywords]) -> None:
         """Set how long the cluster keeps a run after it has ended.
@@ -394,13 +274,9 @@ class Runs(PublicApi):
             UsageError: `seconds` is out of range.
             Unavailable: The cluster did not answer in time.
         """
-        group, value = self._group, codec.dumps(check_retention(seconds))
-        put = commands.put(retention.RETENTION_KEY, value, ns=retention.SETTINGS)
-        options = change.get("timeout"), change.get("request_id"), change.get("retry")
-        _, _, answer = await group.once.propose(
-            retention.SETTINGS, put, len(value), *options, intent=seconds
-        )
-        results.raise_for(answer, "set the retention of runs")
+        low, high = retention.RETENTION_MIN_S, retention.RETENTION_MAX_S
+        checked = check_number("the retention of runs in seconds", seconds, low, high)
+        await self._service.set_retention(float(checked), change)
 
     def get(self, id: str) -> Run[Any]:
         """Return a handle for a run, without checking that the run exists.
@@ -414,13 +290,11 @@ class Runs(PublicApi):
         Raises:
             UsageError: The ID is invalid.
         """
-        return Run(self._group, check_id(id))
+        return self._service.handle(check_id(id), None)
 
     def known(self, id_: str, options: dict[str, Any] | None) -> Run[Any]:
         """Return the run that a call with these options started, with a typed result."""
-        known: ProxyTypeInfo | None = (options or {}).get(KNOWN)
-        signature = None if known is None else known.signature
-        return Run(self._group, id_, None if signature is None else signature.made)
+        return self._service.handle(id_, converter_of((options or {}).get(KNOWN)))
 
     async def answer_of(self, started: RunStarted, options: dict[str, Any] | None) -> Any:
         """Wait for the result of a call that started a run. Raises `RunStarted` at its timeout."""
@@ -461,23 +335,9 @@ class Runs(PublicApi):
                 `"newest"` and over 2,000,000 runs are stored.
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
-        listing = self._listing(Query(pattern, status, agent, since, until, order), after, limit)
-        return LocalPages(
-            lambda cursor, size: read_at_once(listing.page(cursor, size)),
-            self._catch_up,
-            listing.read,
-            after,
-            limit,
-            method="runs.list",
-            is_slow=self._group.own_loop.is_current and listing.may_be_long(),
-        )
-
-    def _listing(self, query: Query, after: str, limit: int | None) -> Listing:
         check_limit(limit, PAGE_ROWS_MAX)
-        return Listing(self._group, self._index, query.checked(after))
-
-    async def _catch_up(self) -> None:
-        await self._group.read_point("linearizable", None)
+        query = Query(pattern, status, agent, since, until, order).checked(after)
+        return self._service.list(query, after, limit)
 
     async def count(
         self,
@@ -505,16 +365,13 @@ class Runs(PublicApi):
             Unavailable: The cluster did not answer in time.
         """
         query = Query(agent=agent, since=since, until=until).checked()
-        await self._group.read_point("linearizable", timeout)
-        for _ in self._index.update(ended=True):
-            await asyncio.sleep(0)
-        return self._index.count(query.filter(self._group.time))
+        return await self._service.count(query, timeout)
 
 
 async def read_page(
     runs: Runs, *, after: str = "", limit: int = 1000, **query: Any
 ) -> Page[Run[Any]]:
     """Like `await runs.list(...)`, but never block the event loop with a local page."""
-    listing = runs._listing(Query(**query), after, limit)  # pyright: ignore[reportPrivateUsage]
-    await runs._catch_up()  # pyright: ignore[reportPrivateUsage]
-    return await listing.read(after, limit)
+    check_limit(limit, PAGE_ROWS_MAX)
+    service = runs._service  # pyright: ignore[reportPrivateUsage]
+    return await service.read_page(Query(**query).checked(after), after, limit)

@@ -333,6 +333,10 @@ class Classes:
             return found or self.find(wanted)
         return self.register(wanted)
 
+    def loaded(self, wanted: type[AgentHooks] | str) -> AgentClass | None:
+        """Like `of`, but return None for an unknown string instead of importing it."""
+        return self._by_kind.get(wanted) if isinstance(wanted, str) else self.register(wanted)
+
     def versions(self) -> dict[str, int]:
         """Kind -> version of everything registered here, former kinds included."""
         return {kind: found.cls.version for kind, found in self._by_kind.items()}

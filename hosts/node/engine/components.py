@@ -62,6 +62,7 @@ from quorate.hosts.runs.local_runs import LocalRuns
 from quorate.hosts.runs.old_runs import IndexingRunCollector
 from quorate.hosts.runs.retention import OrphanedRuns
 from quorate.hosts.runs.run_purger import RunPurger
+from quorate.hosts.runs.run_service import RunService
 from quorate.hosts.runs.runs import Runs
 from quorate.hosts.runs.schedules import Schedules
 from quorate.hosts.topics.topics import Topics
@@ -215,7 +216,8 @@ class AgentComponents:
         self.schedules = Schedules(context)
         self.run_index = RunIndex(context.group)
         run_parts = context, self.local_runs, self.schedules, self.directory, self.run_index
-        self.runs, self.calls.runs = Runs(*run_parts), Runs(*run_parts, starts_children=True)
+        self.runs = Runs(context.group, RunService(*run_parts))
+        self.calls.runs = Runs(context.group, RunService(*run_parts, starts_children=True))
         self.job_outbox = JobOutbox(context, queues)
         self.admissions = Admissions(context)
         self.run_collector = IndexingRunCollector(context)

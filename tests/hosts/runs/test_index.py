@@ -264,7 +264,7 @@ async def test_an_unused_index_is_dropped(monkeypatch):
 
 
 async def test_schedules_are_listed_in_slices(monkeypatch):
-    monkeypatch.setattr("quorate.hosts.runs.runs.SLICE_SCHEDULES", 3)
+    monkeypatch.setattr("quorate.hosts.runs.run_service.SLICE_SCHEDULES", 3)
 
     async with running(Worker, hosts=1) as cluster:
         host = cluster.hosts["a"]
