@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
+from collections.abc import AsyncIterator
 from decimal import Decimal
+from typing import Any
 
 import pytest
 
 import quorate
 from quorate import Client
+from quorate.hosts.api.agents import Agents
+from quorate.hosts.client.host_only import REFUSED
 from tests.hosts.client.cluster_support import (
     Item,
     Shop,
@@ -18,6 +23,7 @@ from tests.hosts.client.cluster_support import (
     signs,
     until,
 )
+from tests.readme import api
 
 pytestmark = [pytest.mark.processes, pytest.mark.quick]
 
@@ -257,3 +263,165 @@ async def test_a_client_does_what_a_host_does(exercise, side: int) -> None:
     async with connected() as both:
         assert isinstance(both[side], Client)
         await exercise(both[side])
+
+
+HANDLES = (Agents, quorate.Runs, quorate.Run, quorate.Topic, quorate.Store)
+VARYING = {
+    *("started", "last_started", "changed", "ended", "at", "now", "next", "busy_s", "idle_s"),
+    *("version", "term", "index", "epoch", "life", "revision", "cursor", "etag", "lease"),
+    *("health", "size_bytes"),
+}
+"""Times, positions in a cluster's log, and what depends on them. Only their types are compared."""
+
+
+def comparable(value: Any) -> Any:
+    """Return a result as plain values."""
+    if handle := next((cls for cls in HANDLES if isinstance(value, cls)), None):
+        return handle, getattr(value, "name", None) or getattr(value, "id", None)
+    if hasattr(type(value), "_asdict"):
+        fields = value._asdict() | getattr(value, "__dict__", {})
+        fields.pop("minting", None)  # the source of a receipt's token
+        return type(value), comparable(fields)
+    if isinstance(value, dict):
+        return {
+            key: type(part) if key in VARYING else comparable(part) for key, part in value.items()
+        }
+    if isinstance(value, list | tuple):
+        return [comparable(part) for part in value]
+    if isinstance(value, quorate.Message):
+        return value.subject, value.value
+    if isinstance(value, quorate.QuorateError):
+        return type(value), value.outcome
+    return value if type(value).__module__ == "builtins" else type(value)
+
+
+class Transcript:
+    """Calls the methods of handles, and records each result or error."""
+
+    def __init__(self) -> None:
+        self.results: list[tuple[str, Any]] = []
+
+    async def __call__(self, handle: Any, name: str, /, *args: Any, **options: Any) -> Any:
+        cls = next(cls for cls in HANDLES if isinstance(handle, cls))
+        try:
+            result = getattr(handle, name)
+            if inspect.ismethod(result):
+                result = result(*args, **options)
+            if inspect.isawaitable(result) and not isinstance(result, quorate.Run):
+                result = await result
+            elif isinstance(result, AsyncIterator):
+                result = await anext(result)
+        except quorate.QuorateError as error:
+            result = error
+        self.results.append((f"{cls.__name__}.{name}", comparable(result)))
+        return result
+
+
+async def call_agents(one: Client, record: Transcript) -> None:
+    agents = one.agents
+    for name in ("shop", "shop", "bad*"):
+        await record(agents, "start", Shop, name, meta={"a": 1})
+    await (await record(agents, "get", Shop, "shop")).note(1)
+    await record(agents, "update_meta", "shop", {"a": 2})
+    for name in ("shop", "nobody"):
+        for method in ("whereis", "describe", "inspect", "restart", "dead_letters"):
+            await record(agents, method, name)
+        await record(agents, "move", name, "elsewhere")
+    await record(agents, "list", meta={"a": 2})
+    await record(agents, "list", limit=0)
+    await record(agents, "find", "ho")
+    await record(agents, "watch", "shop", from_revision=1)
+    for method in ("queue", "topic"):
+        await record(agents, method, "work")
+    await record(agents, "pipeline", "line", str.strip)
+    await record(agents, "runs")
+    for pattern in ("shop", "nobody*"):
+        await record(agents, "stop_matching", pattern)
+    for _ in range(2):
+        await record(agents, "stop", "shop")
+
+
+async def call_runs(one: Client, record: Transcript) -> None:
+    runs, shop = one.runs, one.agents.get(Shop, "runs")
+    await record(runs, "start", shop.order("tea"), delay="soon")
+    run = await record(runs, "start", shop.order("tea"), request_id="tea")
+    for after in (0, -1):
+        await record(run, "watch", after=after)
+        await record(run, "pieces", after=after)
+    await record(run, "delete")
+    await record(run, "send", "")
+    await record(run, "send", "count", 1)
+    await run
+    for method in ("status", "describe", "not_undone", "timeline", "retry", "cancel"):
+        await record(run, method)
+    await record(runs, "get", "tea")
+    for query in ({}, {"agent": "runs"}, {"status": "lost"}, {"limit": 0}):
+        await record(runs, "list", **query)
+    await record(runs, "count", agent="runs")
+    await record(run, "delete")
+    for every in (3600, "never"):
+        await record(runs, "schedule", "hourly", shop.order("tea"), every=every)
+    for method in ("pause_schedule", "resume_schedule", "forget", "pause_schedule"):
+        await record(runs, method, "hourly")
+        await record(runs, "schedules")
+    for seconds in (600, 1):
+        await record(runs, "set_retention", seconds)
+        await record(runs, "retention")
+
+
+async def call_topic(one: Client, record: Transcript) -> None:
+    topic = one.topic("sold", ttl=9000)
+    for subject in ("tea", "bad*"):
+        await record(topic, "publish", subject, 1)
+    await record(one.topic("quorate"), "publish", "tea", 1)
+    for options in ({"after": 0}, {"after": "never"}, {"retry": 1}):
+        await record(topic, "watch", **options)
+    member = topic.watch(after=0, group="packers", retry=1)
+    await anext(member)
+    await member.fail(ValueError("dropped"))
+    (letter,) = await record(topic, "dead_letters")
+    for id_ in (letter.id, letter.id, "bad"):
+        await record(topic, "retry", id_)
+    await record(topic, "forget", "packers")
+    for method in ("info", "purge", "delete", "info"):
+        await record(topic, method)
+
+
+async def call_store(one: Client, record: Transcript) -> None:
+    store = one.store("carts")
+    await record(store, "put", "a", [1])
+    for _ in range(2):
+        await record(store, "cas", "b", 2, version=0)
+    await record(store, "operate", "n", "pn_counter", "increment", [2])
+    for key in ("a", "n", "missing", ""):
+        for method in ("get", "get_entry", "siblings", "promote"):
+            await record(store, method, key)
+    await record(store, "get", "a", type=str)
+    await record(store, "keys")
+    for _ in range(2):
+        await record(store, "delete", "a")
+    for name in ("shared", "persistent"):
+        await record(store, name)
+    for name in (
+        *("g_counter", "pn_counter", "g_set", "two_phase_set", "or_set", "lww_register"),
+        *("mv_register", "flag", "or_map", "sequence"),
+    ):
+        await record(store, name, "key")
+
+
+@scenario
+async def test_every_shared_method_gives_equal_results() -> None:
+    on_host, on_client = transcripts = Transcript(), Transcript()
+    for side, record in enumerate(transcripts):
+        async with connected() as both:
+            for calls in (call_agents, call_runs, call_topic, call_store):
+                await calls(both[side], record)
+    for expected, actual in zip(on_host.results, on_client.results, strict=True):
+        assert actual == expected
+    shared = {
+        f"{cls.__name__}.{name}"
+        for cls in HANDLES
+        for name, _, node in api.members(cls)
+        if isinstance(node, api.Function) and f"{cls.__name__.lower()}.{name}" not in REFUSED
+    }
+    assert shared == {name for name, _ in on_client.results}, "call each shared method above"
