@@ -102,6 +102,12 @@ async def use_topics(client):
     await topic.publish("subject", 1)
     assert (await anext(topic.watch(after=0))).value == 1
     assert (await anext(topic.watch(group="g", after=0))).value == 1
+    brief = client.topic("brief", ttl=600)
+    await brief.publish("subject", 1, consistency="strong")
+    assert ((await brief.info())["ttl"], await brief.dead_letters()) == (600, [])
+    assert not await brief.retry(f"{0:016x}-{0:016x}")
+    assert not await brief.forget("nobody")
+    assert (await brief.purge(), await brief.delete()) == (1, True)
 
 
 async def use_agents(client):
@@ -117,6 +123,20 @@ async def use_agents(client):
     assert [listed.id for listed in await client.runs.list()] == [run.id]
     await client.runs.schedule("hourly", mirror.size("a"), every=3600)
     assert [schedule.name for schedule in await client.runs.schedules()] == ["hourly"]
+    await client.runs.pause_schedule("hourly")
+    await client.runs.forget("hourly")
+    assert (await client.runs.count())["done"] == len(await client.runs.list(agent="mirror")) == 1
+    assert (await run.timeline())["answer"] == 3
+    assert await run.delete()
+    assert (await client.runs.start(mirror.size("a"), key="k", key_limit=1)).describe()[
+        "key"
+    ] == "k"
+    await client.runs.set_retention(600)
+    assert await client.runs.retention() == 600
+    kind = (await client.agents.describe("mirror"))["kind"]
+    await client.agents.start(kind, "second", meta=1)
+    assert [agent.name for agent in await client.agents.list(meta=1)] == ["second"]
+    assert await client.agents.stop("second")
 
 
 async def use_everything(address):
