@@ -85,12 +85,12 @@ def has_large(command: Sequence[Any]) -> bool:
     return command[0] == ops.PUT and is_large(command[3])
 
 
-def fitting(rows: Sequence[KvRecord], bytes_max: int | None = None) -> Sequence[KvRecord]:
+def fitting(rows: Sequence[KvRecord]) -> Sequence[KvRecord]:
     """Return the first rows whose values fit in a page, and at least one."""
     size_bytes = 0
     for at, row in enumerate(rows):
         size_bytes += size_of(row.value)
-        if at and size_bytes > (bytes_max or READ_BYTES_MAX):
+        if at and size_bytes > READ_BYTES_MAX:
             return rows[:at]
     return rows
 

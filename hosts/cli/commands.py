@@ -166,7 +166,7 @@ async def run(args: argparse.Namespace, client: AdminClient) -> Answer | int:
 
 
 def _has_path(operation: Operation, args: argparse.Namespace) -> bool:
-    path = (one for one in operation.fields if one.where == "path")
+    path = operation.fields_in["path"].values()
     return all(vars(args).get(_dest(one.attribute)) is not None for one in path)
 
 
@@ -222,7 +222,7 @@ async def _send(
     path: dict[str, str] = {}
     query: dict[str, object] = {}
     headers = {} if request_id is None else {"Idempotency-Key": request_id}
-    body: Any = {} if any(one.where == "body" for one in operation.fields) else ...
+    body: Any = {} if operation.fields_in["body"] else ...
     for field in (one for one in operation.fields if one.attribute in values):
         value = values[field.attribute]
         if field.where == "whole body":

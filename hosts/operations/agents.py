@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from argparse import Namespace
 from collections.abc import Iterable
@@ -18,6 +17,7 @@ from quorate.hosts.operations.fields import (
     BODY,
     LIST_ITEMS_MAX,
     After,
+    Consistency,
     Count,
     Empty,
     Header,
@@ -126,6 +126,7 @@ async def list_agents(call: Call, request: ListAgents) -> dict[str, Any]:
 
     Without a majority, the list is this host's copy, which may be stale.
     """
+    import asyncio
 
     wanted: dict[str, Any] = msgspec.structs.asdict(request) | {"limit": PAGE_AGENTS}
     with suppress(QuorateError, TimeoutError):  # Without a majority, use the local copy.
@@ -223,7 +224,6 @@ async def start(call: Call, request: StartAgent) -> Place:
 
 # --- Calls ----------------------------------------------------------------------------------------
 
-Consistency = Annotated[Literal["strong", "session", "eventual"], Meta(title="Consistency")]
 Method = Annotated[Word, "The name of the method"]
 Arguments = Annotated[list[Value] | None, "The method's positional arguments"]
 

@@ -7,7 +7,7 @@ body of other methods. A marker overrides that. `| None` means that a field may 
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, cached_property
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin
 
@@ -50,6 +50,7 @@ LeaseId = Annotated[str, Meta(pattern="^[0-9]{1,19}$")]
 """A string, because JSON parsers round numbers above 2**53."""
 _TAGGED = 'Any JSON value. Other types are tagged, as in {"$bytes": base64} or {"$date": ...}'
 Value = Annotated[Any, Meta(description=_TAGGED)]
+Consistency = Annotated[Literal["strong", "session", "eventual"], Meta(title="Consistency")]
 Object = dict[str, Any]
 Limit = Annotated[Positive, "Maximum number of results", CAPPED]
 After = Annotated[str, "The `after` value of the previous page"]
@@ -61,7 +62,7 @@ class Empty(Struct):
     """The request of an operation that has no parameters."""
 
 
-class Field(Struct, frozen=True):
+class Field(Struct, frozen=True, dict=True):
     """One field of a request."""
 
     attribute: str
@@ -75,7 +76,7 @@ class Field(Struct, frozen=True):
     default: Any
     markers: tuple[object, ...]
 
-    @property
+    @cached_property
     def kind(self) -> Any:
         """The type without its constraints, such as `int` or `Literal["a", "b"]`."""
         return _bare(_without_none(_bare(self.type)))
@@ -85,7 +86,7 @@ class Field(Struct, frozen=True):
         """The values of a `Literal`. The empty string is accepted, but never advertised."""
         return tuple(filter(None, get_args(self.kind))) if get_origin(self.kind) is Literal else ()
 
-    @property
+    @cached_property
     def is_returned(self) -> bool:
         return any(isinstance(one, Header) and one.returned for one in self.markers)
 
@@ -95,7 +96,8 @@ class Field(Struct, frozen=True):
         The value is not converted, so that an integer is not stored as a float.
         """
         try:
-            msgspec.convert(value, self.type)
+            if self.kind is not Any:
+                msgspec.convert(value, self.type)
         except msgspec.ValidationError as error:
             why = f"expected one of {', '.join(self.choices)}" if self.choices else error
             raise UsageError(f"{self.name}={value!r:.60}: {why}") from error

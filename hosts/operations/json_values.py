@@ -19,16 +19,20 @@ such as `$schema`, is an ordinary key.
 from __future__ import annotations
 
 import base64
-import binascii
 import json
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal, InvalidOperation
 from typing import Any, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
+import msgspec
+from msgspec import Struct, UnsetType, structs
+
 from quorate.core.errors import LimitExceeded, Unreadable, UsageError
+from quorate.hosts.operations.fields import plain
 
 NONFINITE = {"nan": math.nan, "inf": math.inf, "-inf": -math.inf}
 STRINGS: Mapping[str, Callable[[str], object]] = {
@@ -40,62 +44,93 @@ STRINGS: Mapping[str, Callable[[str], object]] = {
 }
 """The tags whose body is a single string, and their parsers."""
 TAGS = frozenset(("$bytes", "$map", "$unreadable", "$other", *STRINGS))
-_AS_IS = frozenset((str, int, bool, type(None)))
+_TAG_OF = {
+    datetime: "$datetime",
+    date: "$date",
+    Decimal: "$decimal",
+    UUID: "$uuid",
+    Unreadable: "$unreadable",
+}
+_AS_IS = frozenset((str, int, bool, type(None), UnsetType))
 """Most fields of a long list have these types, and a call for each would stall the event loop."""
 
 
-def to_json(value: object) -> Any:
-    """Convert `value` to a form that `json.dumps` accepts."""
-    if value is None or isinstance(value, bool | int | str):
+def to_json(value: Any) -> Any:
+    """Convert `value`, or the fields of a struct, to a form that JSON represents."""
+    if isinstance(value, Struct):
+        if _AS_IS.issuperset(map(type, structs.astuple(value))):
+            return value
+        fields = structs.asdict(value).items()
+        changes = {name: to_json(item) for name, item in fields if type(item) not in _AS_IS}
+        return structs.replace(value, **changes)
+    items: Any = value
+    if type(value) is list and items and isinstance(items[0], Struct):
+        return list(map(to_json, items))
+    return items if _has_no_tags(items) else _tagged(items)
+
+
+def _has_no_tags(value: object) -> bool:
+    """Whether a list or a dict is plain JSON. A round trip in C is much faster than a walk."""
+    if type(value) in (list, dict):
+        with suppress(Exception):  # the walk handles whatever msgspec refuses
+            data = msgspec.json.encode(value)
+            return b'"$' not in data and msgspec.json.decode(data) == value
+    return False
+
+
+def _tagged(value: object) -> Any:
+    if type(value) in _AS_IS or isinstance(value, int | str):
         return value
     if isinstance(value, float):
         return value if math.isfinite(value) else {"$float": str(value)}
     if isinstance(value, bytes | bytearray | memoryview):
         return {"$bytes": base64.b64encode(bytes(cast("bytes", value))).decode("ascii")}
     if isinstance(value, list | tuple):
-        return [to_json(item) for item in cast("list[object]", value)]
+        return list(map(_tagged, cast("list[object]", value)))
     if isinstance(value, dict):
         return _map_to_json(cast("dict[object, object]", value))
-    if isinstance(value, datetime):
-        return {"$datetime": value.isoformat()}
-    if isinstance(value, date):
-        return {"$date": value.isoformat()}
-    if isinstance(value, Decimal):
-        return {"$decimal": str(value)}
-    if isinstance(value, UUID):
-        return {"$uuid": str(value)}
-    if isinstance(value, Unreadable):
-        return {"$unreadable": str(value)}
+    for kind, tag in _TAG_OF.items():
+        if isinstance(value, kind):
+            return {tag: value.isoformat() if isinstance(value, date) else str(value)}
     return {"$other": repr(value)}
 
 
 def _map_to_json(value: dict[object, object]) -> Any:
     for key in value:
         if not isinstance(key, str) or key in TAGS:
-            return {"$map": [[to_json(key), to_json(item)] for key, item in value.items()]}
-    return {key: item if type(item) in _AS_IS else to_json(item) for key, item in value.items()}
+            return {"$map": [[_tagged(key), _tagged(item)] for key, item in value.items()]}
+    return {key: item if type(item) in _AS_IS else _tagged(item) for key, item in value.items()}
+
+
+def encoded(value: Any) -> bytes:
+    """Encode one line of JSON. Lone surrogates, which a client may send, are escaped."""
+    try:
+        return msgspec.json.format(msgspec.json.encode(value), indent=0) + b"\n"
+    except UnicodeEncodeError, TypeError:  # msgspec also refuses a subclass of `str` or `int`
+        text = json.dumps(value, ensure_ascii=False, default=plain) + "\n"
+        return text.encode("utf-8", "backslashreplace")
 
 
 def from_json(value: Any) -> Any:
     """Convert parsed JSON to a stored value. Raises `UsageError` for an invalid `$` object."""
     try:
-        return _stored(value)
+        return value if _has_no_tags(value) else _stored(value)
     except RecursionError as error:
         raise LimitExceeded("the JSON is nested too deep") from error
 
 
 def _stored(value: Any) -> Any:
     if isinstance(value, list):
-        return [_stored(item) for item in cast("list[Any]", value)]
+        return list(map(_stored, cast("list[Any]", value)))
     if not isinstance(value, dict):
         return value
     fields = cast("dict[str, Any]", value)
-    special = [key for key in fields if key in TAGS]
-    if not special:
+    tag = next(filter(TAGS.__contains__, fields), None)
+    if tag is None:
         return {key: _stored(item) for key, item in fields.items()}
     if len(fields) != 1:
-        raise UsageError(f"an object with {special[0]!r} must have no other key, or be a $map")
-    return _special(special[0], fields[special[0]])
+        raise UsageError(f"an object with {tag!r} must have no other key, or be a $map")
+    return _special(tag, fields[tag])
 
 
 def _special(kind: str, body: Any) -> Any:
@@ -108,7 +143,7 @@ def _special(kind: str, body: Any) -> Any:
             pairs = [(_key(_stored(key)), _stored(item)) for key, item in body]
             if len(dict(pairs)) == len(pairs):
                 return dict(pairs)
-    except (KeyError, TypeError, ValueError, InvalidOperation, binascii.Error) as error:
+    except (KeyError, TypeError, ValueError, InvalidOperation) as error:
         raise UsageError(f"{kind}: not readable: {body!r:.80}") from error
     if kind in STRINGS or kind == "$map":
         raise UsageError(f"{kind}: not a string, or a duplicate key: {body!r:.80}")

@@ -26,7 +26,7 @@ from quorate.hosts.operations.fields import (
 )
 from quorate.hosts.operations.formatting import tables
 from quorate.hosts.operations.operation import EVENTS, Argument, Command, Operation
-from quorate.hosts.operations.pagination import LIST_BYTES_MAX, Page, cursor, fitting
+from quorate.hosts.operations.pagination import Page, cursor, fitting
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 SECTION = "Keys, names and locks"
 KEY = "/v1/kv/{key+}"
 LIST_STEP_RECORDS: Final = 64
+ROW_FIELDS_BYTES: Final = 51
+"""What the numbers and the framing of a record add to the size of a page."""
 
 Prefix = Annotated[str, "Only keys that start with this"]
 Level = Annotated[
@@ -317,7 +319,10 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
     Each page is read at one revision, and includes the values.
     """
     from quorate.core.coordination.kv import record_of
-    from quorate.core.group import large_values
+    from quorate.core.machine.large_values import size_of
+
+    def row_bytes(row: KvRecord) -> int:
+        return len(row.key.encode()) + size_of(row.value) + ROW_FIELDS_BYTES
 
     def read_page(machine: Machine) -> tuple[Sequence[KvRecord], bool]:
         if request.reverse:
@@ -326,9 +331,7 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
         else:
             start = request.after + "\0" if request.after else ""
             found = machine.kv_rows(request.prefix, "", start=start, step=LIST_STEP_RECORDS)
-        listed, more = fitting(found, request.limit)
-        rows = large_values.fitting(listed, LIST_BYTES_MAX)
-        return rows, more or len(rows) < len(listed)
+        return fitting(found, request.limit, row_bytes)
 
     group = call.host.runtime.group
     page = await group.read(request.level, call.timeout, read_page)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self, get_type_hints
@@ -174,7 +175,7 @@ class Operation(Struct, dict=True):
     def writes(self) -> bool:
         return self.method != "GET"
 
-    @property
+    @cached_property
     def needs(self) -> Role:
         """The lowest role that may call this operation."""
         return self.role or default_role(self.name, writes=self.writes)
@@ -184,25 +185,32 @@ class Operation(Struct, dict=True):
         """The OpenAPI operation ID, such as `put_v1_kv_key`."""
         return "_".join(re.findall("[a-z0-9]+", self.route.lower()))
 
-    @property
+    @cached_property
     def is_audited(self) -> bool:
         """Whether this is a write that goes into the audit log and takes a request ID."""
         return self.writes and self.audited
 
     @cached_property
+    def fields_in(self) -> Mapping[str, dict[str, Field]]:
+        """The fields by where they travel, and then by name."""
+        places = defaultdict[str, dict[str, Field]](dict)
+        for field in self.fields:
+            places[field.where][field.name] = field
+        return places
+
+    @property
     def has_body(self) -> bool:
-        return any(one.where in ("body", "whole body") for one in self.fields)
+        return bool(self.fields_in["body"] or self.fields_in["whole body"])
 
     @cached_property
     def conditional(self) -> bool:
         """Whether its resource has entity tags."""
-        return any(one.name == "If-Match" for one in self.fields)
+        return "If-Match" in self.fields_in["header"]
 
     @cached_property
     def compares_requests(self) -> bool:
         """Whether two requests to one path can differ, so that a reused key must be refused."""
-        query = {one.name for one in self.fields if one.where == "query"}
-        return self.is_audited and (self.has_body or bool(query - WAITING))
+        return self.is_audited and (self.has_body or bool(self.fields_in["query"].keys() - WAITING))
 
     @property
     def summary(self) -> str:
@@ -216,7 +224,7 @@ class Operation(Struct, dict=True):
     def _hints(self) -> dict[str, Any]:
         return get_type_hints(self.handler, include_extras=True) if self.handler else {}
 
-    @property
+    @cached_property
     def request_type(self) -> type[Struct]:
         return self.request or self._hints.get("request", Empty)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -32,9 +32,11 @@ def budget(limit: int) -> PageBudget:
     return PageBudget(limit, LIST_BYTES_MAX)
 
 
-def fitting[T](rows: Iterable[T], limit: int) -> tuple[list[T], bool]:
+def fitting[T](
+    rows: Iterable[T], limit: int, size: Callable[[T], int] | None = None
+) -> tuple[list[T], bool]:
     """Return the rows that fit into one response, and whether any were omitted."""
-    return cut(rows, limit, LIST_BYTES_MAX)
+    return cut(rows, limit, LIST_BYTES_MAX, size)
 
 
 def first_of(

@@ -5,7 +5,6 @@ A worker finishes a job with the token that it got on taking the job, through an
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
@@ -611,6 +610,7 @@ async def take(call: Call, request: TakeJob) -> Taken:
     none is ready by the deadline, or at once with `"wait": false`. With `confirm`, the attempt
     counts only after the first extension.
     """
+    import asyncio
 
     from quorate.hosts.queues.queue import hand_back_for_http, take_for_http
 

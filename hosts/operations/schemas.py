@@ -52,10 +52,9 @@ def _inlined(schema: Schema, named: Mapping[str, Schema]) -> Schema:
 
 def body_of(operation: Operation) -> Schema | None:
     """Return the schema of an operation's request body, or None if it takes no body."""
-    for field in operation.fields:
-        if field.where == "whole body":
-            return schema_of(field.type)
-    fields = [field for field in operation.fields if field.where == "body"]
+    for field in operation.fields_in["whole body"].values():
+        return schema_of(field.type)
+    fields = operation.fields_in["body"].values()
     if not fields:
         return None
     return {

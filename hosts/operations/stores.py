@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType
 
 from quorate.core.errors import NotFound, UsageError
 from quorate.hosts.operations.call import Call
@@ -17,6 +17,7 @@ from quorate.hosts.operations.fields import (
     BODY,
     LIST_ITEMS_MAX,
     QUERY,
+    Consistency,
     Count,
     Empty,
     Header,
@@ -47,7 +48,6 @@ LOSERS_SHOWN_MAX: Final = 64
 CLIENT_HANDLERS = "stores"
 CLIENT_CALLS = (ClientCall("session"),)
 
-Consistency = Annotated[Literal["strong", "session", "eventual"], Meta(title="Consistency")]
 Token = Annotated[
     str | None, "The session to continue, from an earlier response", Header(SESSION, returned=True)
 ]

@@ -20,6 +20,7 @@ from quorate.hosts.operations.fields import (
     NULLABLE,
     QUERY,
     After,
+    Consistency,
     Count,
     Header,
     Limit,
@@ -188,7 +189,7 @@ class Publish(OneTopic):
 
 
 class Published(Struct):
-    achieved: Annotated[Literal["strong", "session", "eventual"], Meta(title="Consistency")]
+    achieved: Consistency
     term: int | None
     index: int | None
     replicas: list[str]

@@ -71,11 +71,8 @@ class AuditLog:
     def order(self, request: web.Request, operation: str, who: str, end: object) -> None:
         """Count and log a write request. `who` describes the token, and `end` the result."""
         self._changes += 1
-        if not self._logs_data and DATA_WRITES.fullmatch(operation):
-            return
-        if audit_log.isEnabledFor(logging.INFO):
-            where = address_of(request)
-            audit_log.info("%s from %s, %s: %s", _what(request), where, who, end)
+        if self._logs_data or not DATA_WRITES.fullmatch(operation):
+            audit_log.info("%s from %s, %s: %s", _what(request), address_of(request), who, end)
 
     def refused(self, request: web.Request, why: str) -> None:
         """Log a request that was not authorized."""
@@ -123,8 +120,7 @@ class _ServerLogHandler(logging.Handler):
 
 def address_of(request: web.Request) -> str:
     """Return the client's address and port, for correlation with other logs."""
-    transport = request.transport
-    peer: Any = None if transport is None else transport.get_extra_info("peername")
+    peer: Any = request.get_extra_info("peername")
     return join(peer[0], peer[1]) if peer else "a disconnected client"
 
 

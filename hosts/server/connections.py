@@ -8,7 +8,6 @@ that has sent no request yet. A connection with a running request is never evict
 from __future__ import annotations
 
 import math
-from collections import Counter
 from collections.abc import Callable, Generator, Hashable
 from contextlib import contextmanager
 from typing import Final, Protocol
@@ -56,7 +55,7 @@ class ClientConnections:
         self._known: Line = {}
         """Idle connections whose last request was authenticated."""
         self._busy: Line = {}
-        self._writes: Counter[Hashable] = Counter()
+        self._writes: dict[Hashable, int] = {}
         """The running write requests, by operation and by (operation, target)."""
         self._closed = self._turned_away = self._refused = 0
         self.is_closing = False
@@ -140,21 +139,21 @@ class ClientConnections:
         flows = {(operation, target): TARGET_RATIO, operation: OPERATION_RATIO}
         for flow, ratio in flows.items():
             is_crowded = len(self._busy) > math.ceil(ratio * self.connections_max)
-            if is_crowded and self._writes[flow] > MANY_RATIO * self.connections_max:
+            if is_crowded and self._writes.get(flow, 0) > MANY_RATIO * self.connections_max:
                 self._refused += 1
                 raise Overloaded(
                     f"{self._writes[flow]} such requests are already waiting on this host "
                     f"(admin_connections_max is {self.connections_max}); retry later",
                     retry_after=FULL_RETRY_AFTER_S,
                 )
-        self._writes.update(flows.keys())
+        for flow in flows:
+            self._writes[flow] = self._writes.get(flow, 0) + 1
         try:
             yield
         finally:
             for flow in flows:
-                self._writes[flow] -= 1
-                if not self._writes[flow]:
-                    del self._writes[flow]
+                if others := self._writes.pop(flow) - 1:
+                    self._writes[flow] = others
 
     def statistics(self) -> dict[str, int]:
         return {

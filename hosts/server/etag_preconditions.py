@@ -6,8 +6,9 @@ A key's entity tag is its revision. Any other well-formed tag matches nothing an
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from typing import Final, NamedTuple
+
+from aiohttp import web
 
 from quorate.core.errors import UsageError
 
@@ -27,14 +28,16 @@ class Tags(NamedTuple):
         return revision != 0 if self.star else revision in self.revisions
 
 
-def tags_of(header: str, lines: Sequence[str]) -> Tags | None:
+def tags_of(request: web.Request, header: str) -> Tags | None:
     """Parse a header, or return None if it was not sent. Raises `UsageError`.
 
     Weak tags count only in `If-None-Match`.
     """
-    text, at = ",".join(lines).strip(), 0
-    if not lines or text == "*":
-        return Tags(star=True) if lines else None
+    if header not in request.headers:
+        return None
+    text, at = ",".join(request.headers.getall(header)).strip(), 0
+    if text == "*":
+        return Tags(star=True)
     revisions: list[int] = []
     while found := TAG.match(text, at):
         at, tag = found.end(), found[2] or found[3] or ""

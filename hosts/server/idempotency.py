@@ -76,7 +76,7 @@ class Fingerprints:
 
         Args:
             scope: The resource within which the key is unique.
-            key: The `Idempotency-Key`.
+            key: A valid `Idempotency-Key`.
             fingerprint: A digest of the request.
             timeout_s: Seconds to wait for the group.
             needs_majority: If false, this host decides alone when the group does not answer.
@@ -85,10 +85,8 @@ class Fingerprints:
             Whether the request matches the binding, and whether it created the binding.
 
         Raises:
-            UsageError: The key is empty or too long.
             NotCommitted: The group is needed and did not answer. The request was not started.
         """
-        check_request_id(key)
         record, is_first = None, False
         group = self._group()
         kept = group.once.known_first(_open_record(group, scope, key), key)
@@ -191,7 +189,7 @@ async def checked(
         return await handler(request)
     fingerprints, digest = request.app[FINGERPRINTS], await fingerprint(request, operation)
     claims: list[Claim] = []
-    timeout_s, began = parsing.timeout_s(request), monotonic()
+    timeout_s, began = request[parsing.TIMEOUT_S], monotonic()
     for scope in _scopes(request, operation):
         claim = await fingerprints.claim(
             scope, key, digest, timeout_s, needs_majority=operation.needs_majority
@@ -204,7 +202,7 @@ async def checked(
             )
             return refuse(plain(422, "IdempotencyKeyReused", detail))
         claims.append(claim)
-    request[parsing.SPENT_S] = monotonic() - began
+    request[parsing.TIMEOUT_S] = max(began + timeout_s - monotonic(), timeout_s / 10)
     try:
         return await handler(request)
     except (UsageError, NotFound) as error:

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 from urllib.parse import unquote
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from quorate.core.errors import Forbidden, OutcomeUnknown, QuorateError, Timeout, Unavailable
 from quorate.core.wire.address import is_loopback
@@ -32,7 +33,7 @@ from quorate.hosts.server.parsing import (
     BODY,
     CODINGS,
     HOST,
-    OPERATION_TIMEOUT_S,
+    TIMEOUT_S,
     coding,
     timeout_s,
     wants_events,
@@ -48,11 +49,10 @@ log = logging.getLogger("quorate.admin")
 CLIENT_CONNECTIONS: web.AppKey[ClientConnections] = web.AppKey("guests")
 TOKEN: web.RequestKey[Token] = web.RequestKey("token")
 """The caller's token; absent if unauthenticated. An open API gives an empty one of `admin`."""
+ANYONE = Token(b"", "admin")
 SAFE = frozenset({"GET", "HEAD", "OPTIONS"})
 GRACE_S = 0.5
 """The middleware's deadline is this much later than the host's, which gives a better error."""
-
-Next = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 def without_port(host: str) -> str:
@@ -61,67 +61,63 @@ def without_port(host: str) -> str:
     return (name if colon and port.isdigit() else host).strip("[]")
 
 
+@lru_cache(maxsize=16)
+def _is_local(host: str) -> bool:
+    """Parsing an address costs more than all other checks, and callers repeat the same few."""
+    return is_loopback(without_port(host))
+
+
 def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
     """Return the middleware. `operations` is keyed by route name."""
 
     @web.middleware
-    async def gate(request: web.Request, handler: Next) -> web.StreamResponse:
-        client_connections, visit = request.app[CLIENT_CONNECTIONS], visit_of(request)
-        if visit is None:  # The client has already disconnected.
-            return await let_in(request, handler)
-        client_connections.begin(visit)
+    async def gate(request: web.Request, handler: Handler) -> web.StreamResponse:
+        client_connections = request.app[CLIENT_CONNECTIONS]
+        operation = operations.get(request.match_info.route.name or "")
+        if visit := visit_of(request):  # There is none if the client has already disconnected.
+            client_connections.begin(visit)
         try:
-            response = await let_in(request, handler)
+            response = (
+                _stranger(request, tokens, operation)
+                or _unclear(request)
+                or (operation and _not_heeded(request, operation))
+                or await traced(request, partial(attend, request, handler, operation))
+            )
         finally:
-            client_connections.end(visit, known=TOKEN in request)
-            for body in (BODY, FIELDS):  # An idle connection keeps its last request.
-                request.pop(body, None)
+            if visit:
+                client_connections.end(visit, known=TOKEN in request)
+            request[BODY] = b""  # An idle connection keeps its last request.
+            request[FIELDS] = {}
         if client_connections.is_closing:
             response.force_close()
-        return await request.app[RESPONSES].send(request, visit, response)
-
-    async def let_in(request: web.Request, handler: Next) -> web.StreamResponse:
-        operation = operations.get(request.match_info.route.name or "")
-        refused = _stranger(request, tokens, operation)
-        if refused is None and operation is not None and not operation.open:
-            refused = _forbidden(request, operation)
-        if refused is not None:
-            return refused
-        unclear = _unclear(request)
-        if unclear is not None:
-            return refuse(plain(400, "BadRequest", unclear))
-        if operation is not None and (refused := _not_heeded(request, operation)) is not None:
-            return refused
-        return await traced(request, lambda: attend(request, handler, operation))
+        return await request.app[RESPONSES].send(request, visit, response) if visit else response
 
     async def attend(
-        request: web.Request, handler: Next, operation: Operation | None
+        request: web.Request, handler: Handler, operation: Operation | None
     ) -> web.StreamResponse:
-        if operation is None or not operation.is_audited:
-            return await answer(request, handler, operation)
         end: object = "no answer was given"
         try:
             response = await answer(request, handler, operation)
             end = response.status
             return response
         finally:
-            who = "without a token" if tokens.is_open else f"with {request[TOKEN]}"
-            if len(tokens.accepted) == 1 and not request[TOKEN].name:
-                who = "with the token"
-            request.app[TRACE].order(request, operation.name, who, end)
+            if operation and operation.is_audited:
+                who = "without a token" if tokens.is_open else f"with {request[TOKEN]}"
+                if len(tokens.accepted) == 1 and not request[TOKEN].name:
+                    who = "with the token"
+                request.app[TRACE].order(request, operation.name, who, end)
 
     async def answer(
-        request: web.Request, handler: Next, operation: Operation | None
+        request: web.Request, handler: Handler, operation: Operation | None
     ) -> web.StreamResponse:
         try:
             if operation is None:
                 return await handler(request)
-            if operation.stream or (operation.events and wants_events(request)):
-                with tokens.streaming(request[TOKEN], lambda: _disconnect(request)):
-                    return await idempotency.checked(request, operation, handler)
-            request[OPERATION_TIMEOUT_S] = operation.timeout_s
             serve = partial(idempotency.checked, request, operation, handler)
-            seconds = timeout_s(request)
+            seconds = request[TIMEOUT_S] = timeout_s(request, operation)
+            if operation.stream or (operation.events and wants_events(request)):
+                with tokens.streaming(request[TOKEN], partial(_disconnect, request)):
+                    return await serve()
             async with asyncio.timeout(seconds + GRACE_S):
                 if request.method in SAFE:
                     return await request.app[RESPONSES].admit(serve, seconds)
@@ -158,7 +154,7 @@ def _counted(request: web.Request, operation: Operation) -> AbstractContextManag
 def _stranger(
     request: web.Request, tokens: Tokens, operation: Operation | None
 ) -> web.Response | None:
-    """Check the origin and authenticate the caller. Return a refusal, or None on success."""
+    """Check the origin, and the caller's token and role. Return a refusal, or None on success."""
     trace = request.app[TRACE]
     origin = request.headers.get("Origin")
     if origin is not None and origin.partition("://")[2] != request.host:
@@ -167,18 +163,18 @@ def _stranger(
             plain(403, "ForeignOrigin", f"cross-origin requests from {origin} are refused")
         )
     if tokens.is_open:
-        if not is_loopback(without_port(request.host)):
+        if not _is_local(request.host):
             trace.refused(request, f"the foreign host name {request.host!r:.100}")
             return refuse(
                 plain(403, "ForeignHost", "without a token only loopback names are served")
             )
-        request[TOKEN] = Token(b"", "admin")
+        request[TOKEN] = ANYONE
         return None
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")
     if scheme.lower() == "bearer" and (token := tokens.find(given.strip(" "))):
         request[TOKEN] = token
-        return None
-    if operation is not None and operation.open:
+        return _forbidden(request, operation) if operation and not operation.open else None
+    if operation and operation.open:
         return None
     trace.refused(request, "a wrong token" if given else "no token")
     text = "this host requires the header Authorization: Bearer with one of its current tokens"
@@ -196,14 +192,14 @@ def _forbidden(request: web.Request, operation: Operation) -> web.Response | Non
     return None
 
 
-def _unclear(request: web.Request) -> str | None:
-    """Return why the URL is ambiguous, or None if it is not."""
+def _unclear(request: web.Request) -> web.Response | None:
+    """Return a refusal if the URL is ambiguous, or else None."""
     if "#" in request.raw_path:
-        return "the URL contains a '#': write it as %23"
+        return _bad_request("the URL contains a '#': write it as %23")
     try:
         unquote(request.raw_path, errors="strict").encode()
     except UnicodeError:
-        return "the URL is not UTF-8 after percent-decoding"
+        return _bad_request("the URL is not UTF-8 after percent-decoding")
     return None
 
 
@@ -216,9 +212,7 @@ def _not_heeded(request: web.Request, operation: Operation) -> web.Response | No
         )
         return refuse(refusal, {"Accept-Encoding": "gzip, deflate"})
     if request.method == "PUT" and "Content-Range" in headers:
-        return refuse(
-            plain(400, "BadRequest", "partial writes are not supported: omit Content-Range")
-        )
+        return _bad_request("partial writes are not supported: omit Content-Range")
     if request.method in SAFE:
         demands = headers.get("If-Match", "*") != "*"
     else:
@@ -227,6 +221,10 @@ def _not_heeded(request: web.Request, operation: Operation) -> web.Response | No
         text = "only keys of /v1/kv have entity tags; for a key of a store, use ?version="
         return refuse(plain(412, "PreconditionFailed", text))
     return None
+
+
+def _bad_request(detail: str) -> web.Response:
+    return refuse(plain(400, "BadRequest", detail))
 
 
 def _late(request: web.Request) -> QuorateError:
@@ -239,17 +237,15 @@ def _http_problem(error: web.HTTPException) -> web.Response:
         raise error
     allow = error.headers.get("Allow")
     more = {"Allow": allow} if allow else None
-    name = "".join(word.capitalize() for word in error.reason.split())
+    name = "".join(map(str.capitalize, error.reason.split()))
     detail = f"methods of this resource: {allow}" if allow else f"{error.status}: {error.reason}"
     return refuse(plain(error.status, name, detail), more)
 
 
 def _leader_hint(host: Host, error: QuorateError) -> dict[str, Any] | None:
     """Return the leader known to this host, with its admin address if that is known too."""
-    if not isinstance(error, Unavailable):
-        return None
-    leader = error.leader or host.status().get("leader")
-    if leader is None:
+    leader = isinstance(error, Unavailable) and (error.leader or host.status().get("leader"))
+    if not leader:
         return None
     admin = admin_address_of(host, leader)
     return {"host": leader, "admin": admin} if admin else {"host": leader}

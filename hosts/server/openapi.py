@@ -124,7 +124,7 @@ def _problems(operation: Operation) -> list[int]:
     if operation.open:
         return [400, 403, 503]
     found = [400, 401, 403, 404, 413, 503, 504]
-    found += [409, 410, 507] if operation.method != "GET" else []
+    found += [409, 410, 507] if operation.writes else []
     found += [422] if operation.compares_requests else []
     found += [412] if operation.conditional else []
     return sorted(found + ([415] if operation.has_body else []))

@@ -8,15 +8,15 @@ from __future__ import annotations
 import asyncio
 import re
 import zlib
-from collections.abc import Collection
+from collections.abc import Mapping
 from contextlib import nullcontext
 
 from aiohttp import web
 
 from quorate.core.errors import LimitExceeded, UsageError
 from quorate.hosts.node.host import Host
-from quorate.hosts.operations.operation import BINARY, EVENTS
-from quorate.hosts.server.etag_preconditions import Tags, tags_of
+from quorate.hosts.operations.fields import Field
+from quorate.hosts.operations.operation import BINARY, EVENTS, Operation
 
 TIMEOUT_DEFAULT_S = 5
 TIMEOUT_MAX_S = 3600.0
@@ -35,16 +35,15 @@ HOST: web.AppKey[Host] = web.AppKey("host")
 UPLOADS: web.AppKey[asyncio.Semaphore] = web.AppKey("uploads")
 """Limits how many large bodies are read at once, or slow senders would exhaust the memory."""
 BODY: web.RequestKey[bytes] = web.RequestKey("body")
-SPENT_S: web.RequestKey[float] = web.RequestKey("spent_s")
-"""How much of the request's timeout was used before its handler started."""
-OPERATION_TIMEOUT_S: web.RequestKey[float | None] = web.RequestKey("operation_timeout_s")
+TIMEOUT_S: web.RequestKey[float] = web.RequestKey("timeout_s")
+"""The seconds that the request's handler may wait."""
 
 
-def timeout_s(request: web.Request) -> float:
+def timeout_s(request: web.Request, operation: Operation) -> float:
     """Return the request's timeout in seconds, from `?timeout=` or `Request-Timeout`."""
     text = request.query.get("timeout") or request.headers.get("Request-Timeout")
-    if text is None:
-        text = str(request.get(OPERATION_TIMEOUT_S) or TIMEOUT_DEFAULT_S)
+    if text is None or not operation.reads_timeout:
+        return float(operation.timeout_s or TIMEOUT_DEFAULT_S)
     try:
         seconds = float(text)
     except ValueError:
@@ -53,7 +52,7 @@ def timeout_s(request: web.Request) -> float:
         raise UsageError(
             f"timeout={text!r}: expected seconds, more than 0 and at most {TIMEOUT_MAX_S:g}"
         )
-    return max(seconds - request.get(SPENT_S, 0.0), seconds / 10)
+    return seconds
 
 
 def wants_events(request: web.Request) -> bool:
@@ -72,24 +71,6 @@ def is_number(text: str) -> bool:
     return text.isascii() and text.isdigit() and len(text) <= 18
 
 
-def integer(request: web.Request, name: str, *, least: int = 0) -> int | None:
-    """Return the query parameter `name` as an integer, or None if it is absent."""
-    text = request.query.get(name)
-    if text is None:
-        return None
-    if not is_number(text) or int(text) < least:
-        raise UsageError(f"{name}={text!r}: expected a whole number, at least {least}")
-    return int(text)
-
-
-def flag(request: web.Request, name: str) -> bool:
-    """Return the query parameter `name`, which is present, as a boolean."""
-    text = request.query[name]
-    if text not in ("true", "false"):
-        raise UsageError(f"{name}={text!r}: expected one of true, false")
-    return text == "true"
-
-
 def request_id(request: web.Request) -> str | None:
     """Return the `Idempotency-Key` header without any quotes, or None if it is absent."""
     text = request.headers.get("Idempotency-Key")
@@ -98,22 +79,18 @@ def request_id(request: web.Request) -> str | None:
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] == '"' else text
 
 
-def tags(request: web.Request, header: str) -> Tags | None:
-    """Return the tags in `If-Match` or `If-None-Match`, or None if the header is absent."""
-    return tags_of(header, request.headers.getall(header, ()))
+def only(request: web.Request, fields: Mapping[str, Field]) -> None:
+    """Reject query parameters other than `fields` and `timeout`, so that typos are noticed.
 
-
-def only(request: web.Request, *names: str, repeated: Collection[str] = ()) -> None:
-    """Reject query parameters other than `names` and `timeout`, so that typos are noticed.
-
-    Only those in `repeated` may have several values.
+    Only a list may have several values.
     """
-    unknown = sorted(set(request.query) - {*names, "timeout"})
-    if unknown:
-        known = ", ".join((*names, "timeout"))
-        raise UsageError(f"unknown query parameter {unknown[0]!r}: this resource takes {known}")
+    known = (*fields, "timeout")
+    if unknown := set(request.query).difference(known):
+        takes = ", ".join(known)
+        raise UsageError(f"unknown query parameter {min(unknown)!r}: this resource takes {takes}")
     for name in request.query:
-        if name not in repeated and len(set(request.query.getall(name))) > 1:
+        is_repeated = len(set(request.query.getall(name))) > 1
+        if is_repeated and (name not in fields or fields[name].kind != list[str]):
             raise UsageError(f"the query parameter {name!r} has two values: give one")
 
 
@@ -121,11 +98,17 @@ def coding(request: web.Request) -> str:
     return ",".join(request.headers.getall("Content-Encoding", ())).lower() or "identity"
 
 
+def _check_size(data: bytes | bytearray) -> None:
+    if len(data) > BODY_BYTES_MAX:
+        raise LimitExceeded(f"the request body is over {BODY_BYTES_MAX} bytes")
+
+
 def _unpacked(data: bytes, coding: str) -> bytes:
+    if not data or coding == "identity":
+        return data
     unpacker = zlib.decompressobj(WINDOW_BITS[coding])
     plain = unpacker.decompress(data, BODY_BYTES_MAX + 1)
-    if len(plain) > BODY_BYTES_MAX:
-        raise web.HTTPRequestEntityTooLarge(BODY_BYTES_MAX, len(plain))
+    _check_size(plain)
     if not unpacker.eof or unpacker.unused_data:
         raise zlib.error("not exactly one complete stream")
     return plain
@@ -137,11 +120,12 @@ async def body(request: web.Request) -> bytes:
         if BODY not in request:  # The request's own cache could not be cleared afterwards.
             size_bytes = request.content_length
             is_large = request.body_exists and (size_bytes is None or size_bytes > SMALL_BODY_BYTES)
+            data = bytearray()
             async with request.app[UPLOADS] if is_large else nullcontext():
-                request[BODY] = await request.clone().read()
-        data = request[BODY]
-        return _unpacked(data, coding(request)) if data and coding(request) != "identity" else data
-    except web.HTTPRequestEntityTooLarge as error:
-        raise LimitExceeded(f"the request body is over {BODY_BYTES_MAX} bytes") from error
+                while chunk := await request.content.readany():
+                    data += chunk
+                    _check_size(data)
+            request[BODY] = bytes(data)
+        return _unpacked(request[BODY], coding(request))
     except (web.RequestPayloadError, ConnectionError, zlib.error) as error:
         raise UsageError("the body is truncated, or does not match its Content-Encoding") from error

@@ -119,5 +119,5 @@ RESPONSES: web.AppKey[ResponseBudget] = web.AppKey("responses")
 
 
 def _body_of(response: web.StreamResponse) -> bytes:
-    body = response.body if isinstance(response, web.Response) else None
+    body = getattr(response, "body", None)
     return body if isinstance(body, bytes) else b""

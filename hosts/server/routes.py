@@ -44,46 +44,48 @@ async def _serve(operation: Operation, own: Any, http: web.Request) -> web.Strea
     call = Call(
         http.app[parsing.HOST],
         http[TOKEN].role if TOKEN in http else "read",
-        parsing.timeout_s(http) if operation.reads_timeout else parsing.TIMEOUT_DEFAULT_S,
+        http[parsing.TIMEOUT_S],
         parsing.request_id(http),
         lambda: http.transport is not None,
     )
     if own is not None:
         return await own(http, call, request)
     assert operation.handler is not None
-    body = plain(await operation.handler(call, request))
+    body = await operation.handler(call, request)
     headers: dict[str, str] = {}
-    for field in operation.fields:
-        if field.is_returned and (text := body.pop(field.attribute, None)) is not None:
-            headers[field.name] = text
+    for field in operation.fields_in["header"].values():
+        if field.is_returned:
+            body = plain(body)
+            if (text := body.pop(field.attribute, None)) is not None:
+                headers[field.name] = text
     return ok(to_json(body), status=operation.statuses[0], headers=headers)
 
 
 async def _request(operation: Operation, http: web.Request) -> Any:
     """Parse the path, query, headers and body. Raises `UsageError` and `LimitExceeded`."""
-    if operation.strict:
-        query = [one for one in operation.fields if one.where == "query"]
-        lists = [one.name for one in query if one.kind == list[str]]
-        parsing.only(http, *(one.name for one in query), repeated=lists)
+    query = http.query
+    if query and operation.strict:
+        parsing.only(http, operation.fields_in["query"])
     if operation.refuses_body and (await parsing.body(http)).strip() not in (b"", b"{}"):
         raise UsageError(f"{operation.route} takes no body: it has no filter or options")
     values: dict[str, Any] = {}
     for field in operation.fields:
-        if field.where == "path":
+        if field.where == "query":
+            if field.name in query:
+                values[field.attribute] = field.checked(_from_query(http, field))
+            elif field.required:
+                raise UsageError(f"the query needs {field.name!r}")
+        elif field.where == "path":
             values[field.attribute] = http.match_info[field.name]
         elif field.where == "header" and field.name in http.headers:
             values[field.attribute] = http.headers[field.name]
-        elif field.where == "query" and field.name in http.query:
-            values[field.attribute] = field.checked(_from_query(http, field))
-        elif field.where == "query" and field.required:
-            raise UsageError(f"the query needs {field.name!r}")
         elif field.where == "whole body":
             data = await parsing.body(http)
             if RAW in field.markers and parsing.is_raw(http):
                 values[field.attribute] = data
             elif data or field.required:
                 values[field.attribute] = field.checked(from_json(parse(data)))
-    if fields := {one.name: one for one in operation.fields if one.where == "body"}:
+    if fields := operation.fields_in["body"]:
         values |= await _from_body(http, fields)
     return operation.request_type(**values)
 
@@ -93,9 +95,14 @@ def _from_query(http: web.Request, field: Field) -> Any:
     if field.kind == list[str]:
         return http.query.getall(field.name)
     if field.kind is int:
-        return parsing.integer(http, field.name, least=schema_of(field.type).get("minimum", 0))
+        least = schema_of(field.type).get("minimum", 0)
+        if not parsing.is_number(text) or int(text) < least:
+            raise UsageError(f"{field.name}={text!r}: expected a whole number, at least {least}")
+        return int(text)
     if field.kind is bool:
-        return parsing.flag(http, field.name)
+        if text not in ("true", "false"):
+            raise UsageError(f"{field.name}={text!r}: expected one of true, false")
+        return text == "true"
     if field.kind is Any:
         return from_json(parse_field(field.name, text))
     try:
@@ -125,5 +132,8 @@ async def _from_body(http: web.Request, fields: dict[str, Field]) -> dict[str, A
         if field.required and (name not in given or (given[name] == "" and field.kind is str)):
             about = f": {field.about[0].lower()}{field.about[1:]}" if field.about else ""
             raise UsageError(f"the body needs {name!r}{about}")
-    present = (field for name, field in fields.items() if name in given)
-    return {one.attribute: one.checked(from_json(given[one.name])) for one in present}
+    return {
+        field.attribute: field.checked(from_json(given[name]))
+        for name, field in fields.items()
+        if name in given
+    }

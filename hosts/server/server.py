@@ -37,7 +37,6 @@ from quorate.hosts.server.routes import handler_of, pattern_of
 from quorate.hosts.server.rpc import endpoint
 from quorate.hosts.server.rpc.heartbeats import Heartbeats
 from quorate.hosts.server.tokens import Tokens
-from quorate.hosts.server.trace_context import name_trace
 from quorate.hosts.settings.roles import tokens_by_role
 
 log = logging.getLogger("quorate.admin")
@@ -68,10 +67,8 @@ def application(
 ) -> web.Application:
     """Build the application with all routes and the middleware, without opening a socket."""
     named = {operation.identifier: operation for operation in OPERATIONS}
-    app = web.Application(
-        middlewares=[guard(tokens, named)], client_max_size=parsing.BODY_BYTES_MAX
-    )
-    app.on_response_prepare.extend((name_trace, name_server))
+    app = web.Application(middlewares=[guard(tokens, named)])
+    app.on_response_prepare.append(name_server)
     app[parsing.HOST] = host
     app[RESPONSES] = ResponseBudget()
     app[parsing.UPLOADS] = asyncio.Semaphore(parsing.UPLOADS_MAX)
@@ -221,15 +218,11 @@ async def start_server(host: Host, address: str) -> AdminServer:
         max_field_size=HEADER_BYTES_MAX,
         logger=app[TRACE].http,
     )
-    await runner.setup()
     try:
         socks = await bind(name, number)
     except (OSError, UnicodeError) as error:
-        await runner.cleanup()
         raise ConfigError(f"admin address {address!r} cannot be used: {error}") from error
-    except asyncio.CancelledError:
-        await runner.cleanup()
-        raise
+    await runner.setup()
     make = cast("Callable[[], asyncio.Protocol]", runner.server)
     context = None if certificates is None else lambda: certificates.server
     listener = Listener(socks, app[CLIENT_CONNECTIONS], make, app[TRACE].turned_away, context)

@@ -17,8 +17,7 @@ from quorate.hosts.agents.model.durable import TakenBack
 from quorate.hosts.node.backup.create import BackupJob
 from quorate.hosts.operations import agents
 from quorate.hosts.operations.call import Call
-from quorate.hosts.operations.fields import plain
-from quorate.hosts.operations.json_values import to_json
+from quorate.hosts.operations.json_values import encoded, to_json
 from quorate.hosts.operations.kv import Change, WatchKeys
 from quorate.hosts.operations.operation import EVENTS
 from quorate.hosts.operations.problems import problem
@@ -29,7 +28,7 @@ from quorate.hosts.server.listener import visit_of
 from quorate.hosts.server.middleware import CLIENT_CONNECTIONS
 from quorate.hosts.server.parsing import is_number, wants_events
 from quorate.hosts.server.response_budget import RESPONSES
-from quorate.hosts.server.responses import encoded, ok
+from quorate.hosts.server.responses import ok
 
 if TYPE_CHECKING:
     from quorate.hosts.node.host import Host
@@ -41,7 +40,6 @@ if TYPE_CHECKING:
 # An idle stream gets keepalive comments. An error after the first byte is sent as a final `problem`
 # event.
 
-CONTENT_TYPE = EVENTS
 KEEPALIVE_S = 15.0
 STREAMS_MAX = 256
 OF_A_CLIENT = "from a client"
@@ -65,7 +63,7 @@ async def send_events(
             raise Overloaded(f"{len(streams)} watches are open on this host already")
         response = web.StreamResponse(
             headers={
-                "Content-Type": CONTENT_TYPE,
+                "Content-Type": EVENTS,
                 "Cache-Control": "no-store",
                 "X-Accel-Buffering": "no",
             }
@@ -120,26 +118,30 @@ async def _send(
 
 
 def encode_event(kind: str, data: Any, id_: str = "") -> bytes:
-    """Format one event, with `data` as JSON."""
+    """Format one event, with `data` as tagged JSON."""
     head = f"id: {id_}\n" if id_ else ""
-    return f"{head}event: {kind}\ndata: ".encode() + encoded(data) + b"\n"
+    return f"{head}event: {kind}\ndata: ".encode() + encoded(to_json(data)) + b"\n"
 
 
 def encode_piece(piece: Any, number: int) -> bytes:
     """Format one item of an agent's or a run's stream."""
     if isinstance(piece, TakenBack):
         return encode_event("taken-back", {"pieces": piece.pieces}, str(number))
-    return encode_event("piece", to_json(piece), str(number))
+    return encode_event("piece", piece, str(number))
 
 
 def last_number(request: web.Request) -> int:
     """Return a numeric `Last-Event-ID`, or 0 if it is absent. Raises `UsageError`."""
     last_id = request.headers.get("Last-Event-ID") or "0"
-    if not is_number(last_id):
+    return _number(last_id, last_id)
+
+
+def _number(part: str, last_id: str) -> int:
+    if not is_number(part):
         raise UsageError(
             f"Last-Event-ID {last_id!r:.60}: expected the ID of an event of this stream"
         )
-    return int(last_id)
+    return int(part)
 
 
 # --------------------------------------------------------------------------------------------------
@@ -203,9 +205,9 @@ async def watch_run(http: web.Request, call: Call, request: FollowRun) -> web.St
     async def events() -> AsyncGenerator[bytes]:
         async for one in run.watch(after=after):
             error = None if one.error is None else str(one.error)
-            step = {"step": one.step, "at": one.at, "value": to_json(one.value), "error": error}
+            step = {"step": one.step, "at": one.at, "value": one.value, "error": error}
             yield encode_event("step", step, str(one.cursor))
-        yield encode_event("end", to_json(await described(run)))
+        yield encode_event("end", await described(run))
 
     return await send_events(http, events(), "watching")
 
@@ -217,7 +219,7 @@ async def run_output(http: web.Request, call: Call, request: FollowPieces) -> we
     async def events() -> AsyncGenerator[bytes]:
         async for piece in stream:
             yield encode_piece(piece, stream.cursor)
-        yield encode_event("end", to_json(await described(run)))
+        yield encode_event("end", await described(run))
 
     return await send_events(http, events(), "reading")
 
@@ -235,7 +237,7 @@ async def watch_topic(http: web.Request, call: Call, request: WatchTopic) -> web
     async def events() -> AsyncGenerator[bytes]:
         yield encode_event("begin", {}, messages.cursor)
         async for message in messages:
-            fields = {**shown(message, messages.cursor), "value": to_json(message.value)}
+            fields = {**shown(message, messages.cursor), "value": message.value}
             yield encode_event("message", fields, messages.cursor)
 
     return await send_events(http, events(), "watching")
@@ -260,11 +262,7 @@ def resume_point(last_id: str | None, from_revision: int | None) -> tuple[int | 
     if not last_id:
         return from_revision, 0
     revision, _, position = last_id.partition(".")
-    if not (is_number(revision) and is_number(position)):
-        raise UsageError(
-            f"Last-Event-ID {last_id!r:.60}: expected the ID of an event of this stream"
-        )
-    return int(revision), int(position)
+    return _number(revision, last_id), _number(position, last_id)
 
 
 async def watch_keys(http: web.Request, call: Call, request: WatchKeys) -> web.StreamResponse:
@@ -311,7 +309,7 @@ async def _key_events(
             change = Change(event.key, revision, version=event.version)
             if event.kind != "delete":
                 change.value = event.value
-            data = encode_event(event.kind, to_json(plain(change)), f"{revision}.{position}")
+            data = encode_event(event.kind, change, f"{revision}.{position}")
             del event, change  # Neither a slow nor an idle watch may keep a large value.
             yield data
             del data

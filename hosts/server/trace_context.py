@@ -21,7 +21,9 @@ async def traced(
     request: web.Request, handle: Callable[[], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     """Handle an admitted request within its trace context."""
-    carried = tracing.from_headers(request.headers)
+    headers = request.headers
+    is_given = "traceparent" in headers or tracing.ID_HEADER in headers
+    carried = tracing.from_headers(headers) if is_given else None
     if carried is None and not tracing.in_use():
         return await handle()
     resource = request.match_info.route.resource
@@ -34,9 +36,3 @@ async def traced(
         if span is not None:
             span.answered(response.status)
         return response
-
-
-async def name_trace(request: web.Request, response: web.StreamResponse) -> None:
-    """Add the trace headers to a response before it is sent."""
-    if NAMED in request:
-        response.headers.update(request[NAMED])

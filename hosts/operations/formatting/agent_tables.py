@@ -6,14 +6,14 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from quorate.hosts.operations.formatting.escaping import json_text, line
-from quorate.hosts.operations.formatting.tables import table, things
+from quorate.hosts.operations.formatting.tables import table, things, truncated
 
 VALUE_CHARS_MAX = 100
 
 
 def _short(shown: object) -> str:
     text = line(shown) if isinstance(shown, str) else json_text(shown)
-    return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 1] + "…"
+    return truncated(text, VALUE_CHARS_MAX)
 
 
 def agents(body: Mapping[str, Any]) -> str:

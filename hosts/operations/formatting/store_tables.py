@@ -8,15 +8,14 @@ from datetime import UTC, datetime
 from typing import Any
 
 from quorate.hosts.operations.formatting.escaping import json_text, line
-from quorate.hosts.operations.formatting.tables import table
+from quorate.hosts.operations.formatting.tables import table, truncated
 
 VALUE_CHARS_MAX = 60
 
 
 def short(value: object) -> str:
     """Format a value as one line of JSON, truncated if it is long."""
-    text = json_text(value)
-    return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 1] + "…"
+    return truncated(json_text(value), VALUE_CHARS_MAX)
 
 
 def when(seconds: float) -> str:

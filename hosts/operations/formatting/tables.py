@@ -27,6 +27,11 @@ def _cell(value: object) -> str:
     return line(value) if isinstance(value, str) else json_text(value)
 
 
+def truncated(text: str, chars_max: int) -> str:
+    """Shorten a text to `chars_max` characters, of which the last is an ellipsis."""
+    return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
+
+
 def status(body: Mapping[str, Any]) -> str:
     """Format the cluster status as one host sees it."""
     first = (

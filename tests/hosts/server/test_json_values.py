@@ -9,7 +9,8 @@ from hypothesis import given, settings
 
 from quorate.core.errors import Unreadable, UsageError
 from quorate.core.values.codec import decode_value, encode_value
-from quorate.hosts.operations.json_values import from_json, parse, to_json
+from quorate.hosts.operations.json_values import encoded, from_json, parse, to_json
+from quorate.hosts.operations.kv import Found, Record
 from tests.core.values.any_value import VALUES, comparable
 
 pytestmark = pytest.mark.sockets
@@ -24,6 +25,19 @@ def test_every_value_survives_the_way_through_json(value: object) -> None:
         return
     back = from_json(parse(json.dumps(to_json(stored))))
     assert comparable(back) == comparable(stored)
+    page = parse(encoded(to_json(Found([Record("k", stored, 1, 2, 3)]))))
+    assert comparable(from_json(page["records"][0]["value"])) == comparable(stored)
+
+
+def test_a_response_is_one_spaced_line_and_a_bad_value_affects_only_its_record() -> None:
+    values = ["é\n", {"a": [1.5, None]}, Unreadable("why"), {1: 2}, [b"hi"], "\udc80"]
+    shown = ['"é\\n"', '{"a": [1.5, null]}', '{"$unreadable": "why"}', '{"$map": [[1, 2]]}']
+    shown += ['[{"$bytes": "aGk="}]', '"\\udc80"']
+    row = '{"key": "k", "value": %s, "version": 1, "revision": 2, "created_revision": 3}'
+    for count in (5, 6):  # the lone surrogate needs another encoder
+        page = Found([Record("k", value, 1, 2, 3) for value in values[:count]])
+        rows = ", ".join(row % text for text in shown[:count])
+        assert encoded(to_json(page)).decode() == f'{{"records": [{rows}]}}\n'
 
 
 def test_nan_survives_too() -> None:
