@@ -2,6 +2,8 @@
 
 Invariants:
 - No caller waits for a loop that has ended.
+- Calls that arrive before the loop has woken share that wake-up.
+- A call begins after whatever its thread has scheduled before it.
 - A caller that stops waiting, for example at Ctrl-C, cancels its call.
 - Each `with` block has a task on the loop. If the block's lock is lost, that task and the calls
   made in the block are cancelled, as in `async with`.
@@ -12,12 +14,13 @@ from __future__ import annotations
 import asyncio
 import threading
 from asyncio.events import _get_running_loop
+from collections import deque
 from collections.abc import Awaitable, Callable
-from concurrent.futures import CancelledError, Future
 from contextlib import AbstractAsyncContextManager, suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from copy import copy
-from typing import Any, Final, TypeVar
+from dataclasses import dataclass
+from typing import Any, Final
 
 from quorate.core.calls.background_calls import forget_earlier_turns, wait_for_earlier_turns
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
@@ -25,9 +28,25 @@ from quorate.core.system.fence import Grant, add_grant, current_fence, remove_gr
 from quorate.core.system.tasks import shield, start_task
 from quorate.hosts.sync.threads import start_loop
 
-T = TypeVar("T")
 LAST_TASKS_S: Final = 2.0
 _blocks: ContextVar[tuple[Block, ...]] = ContextVar("quorate_blocks", default=())
+
+
+@dataclass(eq=False)
+class _Call:
+    """One call from another thread."""
+
+    blocks: list[Block]
+    begin: Callable[[], Awaitable[Any]]
+    context: Context
+    may_wait: bool
+    task: asyncio.Task[Any] | None = None
+    outcome: tuple[Any, BaseException | None] | None = None
+    """(result, error), or None if the call was cancelled or has not ended."""
+
+    def cancel(self) -> None:
+        if self.task:
+            self.task.cancel()
 
 
 class Bridge:
@@ -35,8 +54,11 @@ class Bridge:
 
     def __init__(self) -> None:
         self.closed = self.forked = False
-        self._lock = threading.RLock()  # reentrant, because a signal handler may make a call
-        self._waiting: set[Future[Any]] = set()
+        self._waiting: dict[_Call, Callable[[], object]] = {}
+        """The function that wakes the caller of each unfinished call."""
+        self._new: deque[_Call] = deque()
+        self._woken_by: int | None = None
+        """The thread that is waking the loop for the calls in `_new`."""
         self._thread = start_loop(self._serve)
         self._loop = self._thread.loop
 
@@ -48,10 +70,9 @@ class Bridge:
                     task.cancel()
                 loop.run_until_complete(asyncio.wait(tasks, timeout=LAST_TASKS_S))
         finally:
-            with self._lock:
-                self.closed = True
-            for future in self._waiting.copy():
-                future.cancel()
+            self.closed = True
+            for call in self._waiting.copy():
+                self._finish(call)
             loop.close()
 
     def check_thread(self) -> None:
@@ -63,7 +84,7 @@ class Bridge:
                 "thread"
             )
 
-    def read_on_loop(self, act: Callable[[], T]) -> T:
+    def read_on_loop[T](self, act: Callable[[], T]) -> T:
         """Call the non-blocking function `act` on the loop, so that it sees a consistent state."""
 
         async def acting() -> T:
@@ -72,29 +93,72 @@ class Bridge:
         here = self.closed or self._thread.is_current()
         return act() if here else self.run(acting, in_blocks=False)
 
-    def run(self, begin: Callable[[], Awaitable[T]], *, in_blocks: bool = True) -> T:
+    def run[T](self, begin: Callable[[], Awaitable[T]], *, in_blocks: bool = True) -> T:
         """Return the result of `begin()`, run on the loop with the caller's context variables."""
         self.check_thread()
         blocks = [one for one in _blocks.get() if in_blocks and one.bridge is self and one.open]
         # A caller that blocks its own loop would keep the commit of earlier turns from ending.
-        may_wait = _get_running_loop() is None
-        with self._lock:
-            if self.closed:
-                raise Stopped("the client or host is closed")
-            work = _inside(blocks, begin, may_wait=may_wait)
-            future = asyncio.run_coroutine_threadsafe(work, self._loop)
-            self._waiting.add(future)
+        call = _Call(blocks, begin, copy_context(), may_wait=_get_running_loop() is None)
+        self._waiting[call], wait = self._thread.waiter()
         try:
-            value, error = self._thread.result(future)
-        except CancelledError:
+            if self.closed:  # checked after registering, so that `_serve` cannot miss the call
+                raise Stopped("the client or host is closed")
+            self._new.append(call)
+            # A signal handler may have interrupted this thread just before it woke the loop.
+            if self._woken_by in (None, caller := threading.get_ident()):
+                self._woken_by = caller
+                self.soon(self._start_calls)
+            wait()
+        except BaseException:
+            self._waiting.pop(call, None)
+            self.soon(self._start_calls)  # other callers may rely on an interrupted wake-up
+            self.soon(call.cancel)
+            raise
+        if call.outcome is None:
             why = "the client or host was closed" if self.closed else "the operation was cancelled"
-            raise OutcomeUnknown(f"{why} while this call waited") from None
-        finally:
-            future.cancel()
-            self._waiting.discard(future)
+            raise OutcomeUnknown(f"{why} while this call waited")
+        value, error = call.outcome
         if error is not None:
             raise error
         return value
+
+    def _start_calls(self) -> None:
+        self._woken_by = None
+        while self._new and not self.closed:
+            call = self._new.popleft()
+            self._loop.create_task(  # tidy-ok: a task cancelled before its start would wake nobody
+                self._perform(call), context=call.context, eager_start=True
+            )
+
+    async def _perform(self, call: _Call) -> None:
+        call.task = asyncio.current_task()
+        try:
+            # A shared wake-up may overtake what this caller scheduled with `soon`. That needs one
+            # turn to run, and the tasks that it starts or cancels need another.
+            for _ in range(2):
+                await asyncio.sleep(0)
+            if lost := _loss(call.blocks):
+                raise lost
+            for block in call.blocks:
+                block.calls.add(call)
+            if call.may_wait:
+                await wait_for_earlier_turns()
+            forget_earlier_turns()
+            call.outcome = await call.begin(), None
+        except asyncio.CancelledError:
+            if lost := _loss(call.blocks):
+                lost.outcome = "unknown"
+                call.outcome = None, lost
+        except (Exception, SystemExit) as error:  # `SystemExit` would end the loop
+            call.outcome = None, error
+        finally:
+            for block in call.blocks:
+                block.calls.discard(call)
+            self._finish(call)
+
+    def _finish(self, call: _Call) -> None:
+        if wake := self._waiting.pop(call, None):
+            wake()
 
     def soon(self, act: Callable[[], object]) -> None:
         """Schedule `act` if the loop is running.
@@ -107,37 +171,9 @@ class Bridge:
 
     def close(self) -> None:
         """Cancel the remaining tasks and end the thread."""
-        with self._lock:
-            self.closed = True
+        self.closed = True
         self.soon(self._loop.stop)
         self._thread.join()
-
-
-async def _inside(
-    blocks: list[Block], begin: Callable[[], Awaitable[Any]], *, may_wait: bool
-) -> tuple[Any, BaseException | None]:
-    """Return (result, error): futures alter some errors, and `SystemExit` would end the loop."""
-    task = asyncio.current_task()
-    assert task is not None
-    if lost := _loss(blocks):
-        return None, lost
-    for block in blocks:
-        block.calls.add(task)
-    try:
-        if may_wait:
-            await wait_for_earlier_turns()
-        forget_earlier_turns()
-        return await begin(), None
-    except asyncio.CancelledError:
-        if not (lost := _loss(blocks)):
-            raise
-        lost.outcome = "unknown"
-        return None, lost
-    except (Exception, SystemExit) as error:
-        return None, error
-    finally:
-        for block in blocks:
-            block.calls.discard(task)
 
 
 def _loss(blocks: list[Block]) -> QuorateError | None:
@@ -152,7 +188,7 @@ class Block:
         self._manager = manager
         self.open = False
         self.lost: QuorateError | None = None
-        self.calls: set[asyncio.Task[Any]] = set()
+        self.calls: set[_Call] = set()
         self._task: asyncio.Task[None] | None = None
         self._grants: tuple[Grant, ...] = ()
         """What the block has locked. It fences the thread that runs the body."""

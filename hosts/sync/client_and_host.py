@@ -223,11 +223,7 @@ def _is_the_parents() -> facade.Client:
 
 def _note_blocked_loop(error: BaseException) -> None:
     """Add a hint to a failure to connect if the calling thread runs an event loop."""
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return
-    if "no host can be reached" in str(error):
+    if asyncio._get_running_loop() and "no host can be reached" in str(error):
         error.add_note(
             "This call blocked the event loop of its thread, so a host on that loop could not "
             "answer. In async code, use quorate.connect() instead of quorate.sync.connect()."

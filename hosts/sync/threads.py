@@ -20,13 +20,12 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from importlib import import_module
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from quorate.core.group.loop_guard import complete
 from quorate.core.system.platform import thread_exists
 from quorate.hosts.user_code.call_user_code import use_executor
 
-T = TypeVar("T")
 Serve = Callable[[asyncio.AbstractEventLoop], None]
 LEAVE_S: Final = 10.0
 _leaving: set[int] = set()
@@ -85,9 +84,11 @@ class LoopThread:
         """Return whether the caller runs in the loop's thread."""
         return threading.current_thread() is self._thread
 
-    def result(self, future: Future[T]) -> T:
-        """Block until the loop completes `future`, and return its result."""
-        return future.result()
+    def waiter(self) -> tuple[Callable[[], object], Callable[[], object]]:
+        """Return (wake, wait) for one use. `wait` blocks until any thread has called `wake`."""
+        lock = threading.Lock()
+        lock.acquire()
+        return lock.release, lock.acquire
 
     def join(self) -> None:
         """Wait until `serve` has returned."""
@@ -110,7 +111,7 @@ class GeventLoopThread:
         self._hub: Any = self._gevent.get_hub()
         started: Future[asyncio.AbstractEventLoop] = Future()
         self._ended = _in_os_thread(partial(self._run, serve, started))
-        self.loop = self.result(started)
+        self.loop = self._result(started)
         self._keep_alive = _keep_alive(self._hub)
 
     def _run(self, serve: Serve, started: Future[asyncio.AbstractEventLoop]) -> None:
@@ -133,8 +134,12 @@ class GeventLoopThread:
         """Return whether the caller runs in the loop's thread."""
         return self._get_ident() == self._ident
 
-    def result(self, future: Future[T]) -> T:
-        """Block this greenlet until the loop completes `future`, and return its result."""
+    def waiter(self) -> tuple[Callable[[], object], Callable[[], object]]:
+        """Like `LoopThread.waiter`, but `wait` blocks only the calling greenlet."""
+        woken: Future[None] = Future()
+        return partial(woken.set_result, None), partial(self._result, woken)
+
+    def _result[T](self, future: Future[T]) -> T:
         hub, done = self._gevent.get_hub(), self._new_event()
         future.add_done_callback(lambda _: hub.loop.run_callback_threadsafe(done.set))
         with _keep_alive(hub):
@@ -144,13 +149,13 @@ class GeventLoopThread:
     def join(self) -> None:
         """Wait until `serve` has returned."""
         self._keep_alive.close()
-        self.result(self._ended)
+        self._result(self._ended)
 
 
 class _OsThreads(ThreadPoolExecutor):
     """Runs each call in a new thread. The patched pool's workers would be greenlets."""
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         return _in_os_thread(partial(fn, *args, **kwargs))
 
 
