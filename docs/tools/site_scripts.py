@@ -30,9 +30,9 @@ class Script(NamedTuple):
 
 
 MERMAID = Script(
-    "mermaid@11.16.0",
+    "mermaid@13.0.0",
     "package/dist/mermaid.min.js",
-    "74d7c46dabca328c2294733910a8aa1ed0c37451776e8d5295da38a2b758fb9b",
+    "bf855332d909c8a5ec994c173e012110dea009ff1fc5d562cd736a76d4971bc5",
 )
 WORKER_SHIM = Script(
     "iframe-worker@1.0.4",

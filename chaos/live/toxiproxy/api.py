@@ -4,7 +4,7 @@ Every call has a deadline and is not retried. A timeout raises `ToxiproxyHung`. 
 to hang permanently when a toxic changes on a link with a stalled reader (Shopify/toxiproxy#558),
 and must then be replaced.
 
-Version 2.12.0 has these limitations:
+These limitations were found in version 2.12.0:
 
 - A `timeout` toxic above 0 never fires on a link with heartbeats.
 - `reset_peer` affects only connections opened after it.

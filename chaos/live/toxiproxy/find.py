@@ -9,7 +9,7 @@ from pathlib import Path
 from quorate.chaos.process.errors import LabError
 from quorate.hosts.settings.value_checks import checked_path
 
-VERSION = "2.12.0"
+VERSION = "2.13.0"
 OLDEST = (2, 6)
 """Older servers do not support PATCH."""
 MODULE = "github.com/Shopify/toxiproxy/v2"
@@ -58,7 +58,7 @@ def too_old(binary: Path | None, why: str) -> ToxiproxyMissing:
 def instructions(why: str) -> str:
     """Return one line that says why no server could be built, and how to get one."""
     return (
-        f"cannot build {BINARY} ({why}). Install Go 1.23 or newer and try again, or get the "
+        f"cannot build {BINARY} ({why}). Install Go 1.27 or newer and try again, or get the "
         f"server from the releases of github.com/Shopify/toxiproxy or with `go install "
         f"{MODULE}/cmd/server@v{VERSION}`, and set {NAMED} to its path."
     )

@@ -80,7 +80,7 @@ def test_the_built_program_gets_its_name_only_when_it_is_whole(
     steps: list[str] = []
     built = asyncio.run(install.install_server(echo=steps.append))
     assert built == tmp_path / "cache" / "toxiproxy-server"
-    assert "Version=2.12.0" in built.read_text() and "server@v2.12.0" in built.read_text()
+    assert "Version=2.13.0" in built.read_text() and "server@v2.13.0" in built.read_text()
     assert str(go) in steps[0]
     assert [path.name for path in built.parent.iterdir()] == ["toxiproxy-server"]
 
