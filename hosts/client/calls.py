@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 from functools import partial
+from itertools import count
 from typing import Any, cast
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
@@ -142,6 +143,8 @@ class RemoteCalls:
             lambda work: self._follow(link.spawn(work)),
             link.rng.getrandbits(62),
         )
+        self._letter_numbers = count(link.rng.getrandbits(119))
+        """They increase, because dead letters of the same millisecond are sorted by ID."""
         self._tell_bytes = self._unlogged_losses = 0
         self._telling: set[asyncio.Future[Any]] = set()
 
@@ -299,7 +302,7 @@ class RemoteCalls:
     async def _keep_dead(self, tell: PendingTell, error: QuorateError) -> None:
         """Hand the message to the cluster's list of dead letters."""
         link, target, options = self._link, tell.target, tell.options
-        id_ = f"{link.rng.getrandbits(120):030x}"
+        id_ = f"{next(self._letter_numbers):030x}"
         call = tell.method, tell.body, options.get("consistency"), retry_fields(tell.retry)
         why = writable(str(error)[:WHY_CHARS_MAX])
         request_id = options["request_id"] if tell.has_own_id else ""

@@ -503,7 +503,7 @@ class GuaranteedSender:
         Args:
             target: The name of the agent.
             durable: The message, with the reason.
-            id_: Makes a repetition of this call harmless.
+            id_: Makes a repetition of this call harmless. Its end orders a client's letters.
             request_id: The request ID that the program gave, if any.
 
         Raises:
@@ -519,7 +519,7 @@ class GuaranteedSender:
             tell = PendingTell("", target, durable.method, durable.body, options, retry)
             self._keep_dead(tell, durable.sender, durable.why)
             return
-        key = f"{target}*client*{letter_id(id_)}"
+        key = f"{target}*client*{id_[-8:].encode().hex()}{letter_id(id_)}"
         record = self._directory.peek(target)
         command = commands.txn(
             [commands.compare(key, "exists", "=", False, ns=AGENT_MESSAGES)],

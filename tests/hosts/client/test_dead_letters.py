@@ -103,6 +103,8 @@ async def test_a_client_lists_dead_letters_that_do_not_fit_one_response(monkeypa
         host = cluster.hosts["a"]
         await host.agents.start(Mailer, "mailer")
         mailer = client.agents.get("mailer").options(delivery="at_least_once", retry=1)
+        time = host.runtime.group.time
+        monkeypatch.setattr(time, "now_ms", lambda now_ms=time.now_ms(): now_ms)  # noqa: B008
         for digit in "01234":
             mailer.tell.send(digit * 10_000)
         await until(lambda: len(host.agents.dead_letters()) == 5)
