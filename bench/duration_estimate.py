@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from quorate.bench.cases import AGENT_OPS, about_agents
+from quorate.bench.cases import AGENT_OPS, about_agents, client_calls
 from quorate.bench.plan import Plan
 from quorate.bench.systems import AGENT_SYSTEMS
 
@@ -38,6 +38,10 @@ def seconds_of(plan: Plan, question: str, systems: int) -> float:
     window_s = plan.seconds + plan.warmup_s
     sums = {
         "headline": 4 * START_S + plan.repetitions * HEADLINE_WINDOWS * window_s,
+        "client_calls": len(client_calls.ROWS)
+        * systems
+        * (plan.pairs + 3)
+        * client_calls.BURST_MAX_S,
         "realistic": 10 * (START_S + 2 * plan.sustained_s + plan.pairs * plan.seconds),
         "scaling": sum(plan.simulated_hosts) * SIMULATED_S_PER_HOST,
         "writes": systems * plan.repetitions * (START_S + LOADS * window_s),

@@ -22,6 +22,7 @@ from quorate.bench.systems import LANGGRAPH
 COMMAND = "python -m quorate.bench.measure"
 SYSTEMS = [
     *("quorate", "etcd", "redis", "redis-waitaof", "celery", "celery-quorate", "dbos-postgres"),
+    *("quorate-client", "etcd-python"),
     *(kind.name for kind in LANGGRAPH),
 ]
 TRADEOFFS = tradeoffs.Settings(repetitions=2)
@@ -32,7 +33,12 @@ def repaired(old: dict[str, Any], new: dict[str, Any]) -> dict[str, Any]:
     results = old["results"] | new["results"]
     results["figures"] = old["results"].get("figures", {}) | new["results"].get("figures", {})
     failed = {name: error for name, error in old["failed"].items() if name not in new["results"]}
+    setup = {"commit": new["commit"], "python": new["machine"]["python"]}
+    repeats = dict.fromkeys(sorted(new["results"].keys() - {"figures"}), setup)
+    load_average = max(run["machine"]["load_average"] for run in (old, new))
     return old | {
+        "repeats": old.get("repeats", {}) | repeats,
+        "machine": old["machine"] | {"load_average": load_average},
         "results": results,
         "systems": old["systems"] | new["systems"],
         "failed": failed | new["failed"],

@@ -5,6 +5,7 @@ from __future__ import annotations
 from quorate.bench.cases import (
     agents_failover,
     celery,
+    client_calls,
     failover,
     headline,
     langgraph,
@@ -19,6 +20,7 @@ from quorate.bench.systems.quorate_kv import QuorateGroup
 
 QUESTIONS: dict[str, Ask] = {
     "headline": headline.ask,
+    "client_calls": client_calls.ask,
     "scaling": scaling.ask,
     "writes": throughput.ask,
     "failover": failover.ask,
@@ -43,7 +45,7 @@ def about_agents(question: str) -> bool:
 def measures(question: str, kind: type[System]) -> bool:
     """Return whether the benchmark runs on this key-value system."""
     if kind is QuorateGroup:
-        return not about_agents(question) and question != "celery"
+        return not about_agents(question) and question not in ("celery", "client_calls")
     if kind.only_for:
         return question in kind.only_for
     if question == "headline":

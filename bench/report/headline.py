@@ -1,11 +1,13 @@
-"""The tables of the benchmarks `headline`, `realistic` and `scaling`. No I/O."""
+"""The tables of the benchmarks `headline`, `client_calls`, `realistic` and `scaling`. No I/O."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
+from statistics import geometric_mean
 
-from quorate.bench.report.blocks import Block, Row, Table
-from quorate.bench.report.columns import number, small, whole
+from quorate.bench.report.blocks import Block, Prose, Row, Table
+from quorate.bench.report.columns import label, number, small, whole
 from quorate.bench.report.figures import cells
 from quorate.bench.report.lookup import OURS, matching, metric
 
@@ -63,6 +65,24 @@ def operations_blocks(rows: list[Row]) -> Iterator[Block]:
         ("p50 or throughput", _latency_or_rate),
         whole("CPU (us)", "cpu_us_per_op"),
     )
+
+
+def clients_blocks(rows: list[Row]) -> Iterator[Block]:
+    """Yield the calls from another process, with etcd's if it was measured."""
+    no_ratio = {"value": math.nan}
+    yield Table.of(
+        rows,
+        label("Call", "{via}: {call}"),
+        whole("Callers", "in_flight"),
+        ("quorate", lambda row: rate(row[OURS])),
+        ("etcd", lambda row: rate(row.get("etcd", {}))),
+        ("etcd's client", lambda row: row.get("etcd_via", "-")),
+        ("Ratio", lambda row: cells(row.get("ratio", no_ratio))[0]),
+        ("Quartiles", lambda row: cells(row.get("ratio", no_ratio))[1]),
+    )
+    ratios = [metric(row, "ratio.value") for row in rows]
+    if ratios and all(ratio > 0 for ratio in ratios):
+        yield Prose([f"The geometric mean of the ratios is {small(geometric_mean(ratios))}."])
 
 
 def _cluster(row: Row) -> str:

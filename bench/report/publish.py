@@ -20,6 +20,7 @@ from quorate.bench.report.columns import number
 from quorate.bench.report.document import was_busy
 from quorate.bench.report.figures import TITLES, figures_table
 from quorate.bench.report.headline import (
+    clients_blocks,
     long_loads_table,
     operations_blocks,
     realistic_blocks,
@@ -31,7 +32,7 @@ from quorate.bench.report.sections import overload_blocks
 ROOT = Path(__file__).resolve().parents[2]
 RESULT = ROOT / "bench/results/published.json"
 BENCHMARKS = (
-    *("headline", "realistic", "langgraph", "celery", "scaling"),
+    *("headline", "client_calls", "realistic", "langgraph", "celery", "scaling"),
     *("tradeoffs", "failover", "agents_failover", "overload"),
 )
 """The benchmarks that the result file must contain."""
@@ -64,11 +65,16 @@ def _setup(run: Run) -> list[Block]:
         for title, path in VERSIONS.items()
         for version in re.findall(r"\d+\.[\d.]+", at(run["systems"], path) or "")[:1]
     )
+    repeated = "".join(
+        f" The benchmark `{name}` measured commit `{setup['commit']}` on {setup['python']}."
+        for name, setup in run.get("repeats", {}).items()
+        if setup["commit"] != run["commit"]
+    )
     text = (
         f"The machine had {machine['cores']} {machine['cpu']} cores, and a 4 KiB `fdatasync` took "
         f"{machine['disk']['fdatasync_4k_p50_us']:.0f} us (p50) on {machine['filesystem']}. The "
         f"run measured commit `{run['commit']}`, and used {machine['python']}, {peers}."
-        f" {BUSY if was_busy(machine) else ''}"
+        f"{repeated} {BUSY if was_busy(machine) else ''}"
     )
     return [_paragraph(text)]
 
@@ -111,6 +117,7 @@ PARTS: dict[str, dict[str, Callable[[Run], Iterable[Block]]]] = {
         "SETUP": _setup,
         "REALISTIC": _of("realistic", realistic_blocks),
         "OPERATIONS": _of("headline", operations_blocks),
+        "CLIENTS": _of("client_calls", clients_blocks),
         "FIGURES": _of("figures", lambda figures: [figures_table(figures)]),
         "LANGGRAPH": _of("langgraph", adapter_tables.langgraph_blocks),
         "CELERY": _of("celery", adapter_tables.celery_blocks),

@@ -19,6 +19,7 @@ from quorate.bench.report.columns import (
     whole,
 )
 from quorate.bench.report.headline import (
+    clients_blocks,
     operations_blocks,
     realistic_blocks,
     scaling_tables,
@@ -51,6 +52,7 @@ def sections(found: Results, systems: Systems) -> list[Block]:
     failover = found.get("agents_failover", {})
     return [
         *section("headline", "Main operations", operations_blocks),
+        *section("client_calls", "Calls from another process", clients_blocks),
         *section("realistic", "Long loads, slow disks and real values", realistic_blocks),
         *section("scaling", "Cost per operation by number of simulated hosts", scaling_tables),
         *section("writes", "Writes of 100 bytes", lambda rows: _loads(rows, systems)),

@@ -12,6 +12,7 @@ from quorate.bench.systems.etcd_python import EtcdPython
 from quorate.bench.systems.langgraph import KINDS as LANGGRAPH
 from quorate.bench.systems.pysyncobj import PySyncObj, PySyncObjUnbatched
 from quorate.bench.systems.quorate_agents import AgentGroup
+from quorate.bench.systems.quorate_http import QuorateClients
 from quorate.bench.systems.quorate_kv import QuorateGroup
 from quorate.bench.systems.ray import Ray
 from quorate.bench.systems.redis import Redis, RedisWait, RedisWaitAof
@@ -19,7 +20,7 @@ from quorate.bench.systems.redis import Redis, RedisWait, RedisWaitAof
 SYSTEMS: dict[str, type[System]] = {
     system.name: system
     for system in (
-        *(QuorateGroup, PySyncObj, PySyncObjUnbatched, Etcd, EtcdPython),
+        *(QuorateGroup, QuorateClients, PySyncObj, PySyncObjUnbatched, Etcd, EtcdPython),
         *(Redis, RedisWait, RedisWaitAof, Celery, CeleryOnQuorate),
     )
 }

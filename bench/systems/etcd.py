@@ -55,6 +55,12 @@ def client_binary() -> Path:
     return binary
 
 
+def check_server() -> None:
+    """Raise `Missing` unless etcd is on PATH."""
+    if shutil.which("etcd") is None:
+        raise Missing("etcd is not on PATH: apt-get install etcd-server")
+
+
 def etcd_version() -> str:
     """Return the version of the etcd on PATH."""
     out = subprocess.run(
@@ -72,8 +78,7 @@ class Etcd(System):
 
     @classmethod
     def check(cls) -> None:
-        if shutil.which("etcd") is None:
-            raise Missing("etcd is not on PATH: apt-get install etcd-server")
+        check_server()
         client_binary()
 
     @classmethod

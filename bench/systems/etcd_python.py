@@ -1,58 +1,58 @@
-"""etcd as a Python program reaches it without a gRPC client: its JSON gateway, via aiohttp.
+"""etcd as a Python program reaches it: through aetcd (gRPC), or its JSON gateway and aiohttp.
 
-The members are the same as in `etcd`. The results mostly reflect the client and the gateway, which
-translates HTTP to gRPC. They supplement those of the Go client and do not replace them.
+The members are the same as in `etcd`. The clients run in a virtual environment of their own.
 """
 
 from __future__ import annotations
 
-import shutil
-from importlib.metadata import version
+import asyncio
+import json
+from pathlib import Path
 from typing import Any
+from urllib.request import ProxyHandler, build_opener
 
-from quorate.bench.load.closed_loop import Load
-from quorate.bench.peers.etcd_http_load import CONNECTIONS_MAX
-from quorate.bench.systems.base import Missing, Work
-from quorate.bench.systems.etcd import Etcd, etcd_version
-from quorate.bench.systems.processes import run_load
+from quorate.bench.systems import peer_python
+from quorate.bench.systems.etcd import Etcd, check_server, etcd_version
 from quorate.chaos.process.errors import ChildFailed
+
+PEER = peer_python.Peer("aetcd", ("aetcd==1.0.0", "aiohttp>=3.14,<4", "uvloop>=0.24,<1"), ("3.15",))
+PROGRAM = Path(__file__).parent.parent / "peers" / "etcd_clients.py"
+STATUS_TIMEOUT_S = 5.0
 
 
 class EtcdPython(Etcd):
-    """Three etcd members and one Python client."""
+    """Three etcd members, and one Python process that calls their leader."""
 
     name = "etcd-python"
+    only_for = ("client_calls",)
 
     @classmethod
     def check(cls) -> None:
-        if shutil.which("etcd") is None:
-            raise Missing("etcd is not on PATH: apt-get install etcd-server")
+        check_server()
+        peer_python.interpreter(PEER)
 
     @classmethod
     def configuration(cls) -> dict[str, Any]:
         return {
             "version": etcd_version(),
-            "hosts": "as etcd",
-            "load": f"from outside: one Python process, aiohttp {version('aiohttp')}, etcd's JSON "
-            f"gateway /v3/kv/put, connections kept alive, one for each in flight, "
-            f"{CONNECTIONS_MAX} at most",
+            "hosts": "three processes on 127.0.0.1, default settings, logging errors only",
+            "load": f"from outside: one process, aiohttp or aetcd {peer_python.versions(PEER)}",
         }
 
     async def start_client(self) -> None:
-        await self._start_client("etcd_http_load")
+        address = self.peers[await self.leader()].removeprefix("http://")
+        python = peer_python.interpreter(PEER)
+        await self._start_client("etcd_clients", [str(python), str(PROGRAM), address])
 
     async def _leaders(self) -> list[str]:
-        found: list[str] = []
-        for host, url in self.peers.items():
-            status = await self.client.call(
-                "post", url=url, path="/v3/maintenance/status", body={}, timeout_s=15.0
-            )
-            if not isinstance(status.get("header"), dict):
-                raise ChildFailed(f"etcd {host} gave no status: {status}")
-            if status.get("leader", "0") == status["header"].get("member_id"):
-                found.append(host)
-        return found
+        return [host for host, url in self.peers.items() if await asyncio.to_thread(_leads, url)]
 
-    async def _load_at(self, hosts: list[str], work: Work) -> Load:
-        urls = [self.peers[host] for host in hosts]
-        return await run_load(self.client, "load", urls=urls, **work.fields())
+
+def _leads(url: str) -> bool:
+    direct = build_opener(ProxyHandler({}))
+    try:
+        with direct.open(f"{url}/v3/maintenance/status", b"{}", STATUS_TIMEOUT_S) as response:
+            status = json.load(response)
+    except OSError as error:
+        raise ChildFailed(f"etcd at {url} gave no status: {error}") from error
+    return status.get("leader") == status["header"]["member_id"]

@@ -9,10 +9,11 @@ from __future__ import annotations
 import platform
 import shutil
 import subprocess
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
-from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, peer_python, postgres
+from quorate.bench.systems import AGENT_SYSTEMS, SYSTEMS, etcd, etcd_python, peer_python, postgres
 from quorate.bench.systems import celery as celery_system
 from quorate.bench.systems.agent_system import PythonPeer
 from quorate.bench.systems.base import Missing
@@ -59,10 +60,10 @@ def lines(found: list[PeerStatus]) -> list[str]:
     return table_lines(rows)
 
 
-def _checked(name: str, kind: Any) -> PeerStatus:
-    """Probe a peer whose `check` has no side effects."""
+def _checked(name: str, kind: Any, check: Callable[[], None] | None = None) -> PeerStatus:
+    """Probe a peer with `check`, or with its own if that has no side effects."""
     try:
-        kind.check()
+        (check or kind.check)()
     except Missing as missing:
         text = str(missing)
         return PeerStatus(name, "missing", how=ETCD_HOW if text.startswith("etcd is not") else text)
@@ -96,9 +97,11 @@ def _in_python_of_its_own(peer: peer_python.Peer) -> PeerStatus:
 
 def _probe(name: str, kind: type[object]) -> PeerStatus:
     if name == "etcd":
-        return _checked(name, SYSTEMS["etcd-python"])
+        return _checked(name, kind, etcd.check_server)
+    if name == "etcd-python":
+        return _with_server(name, "etcd", etcd_python.PEER)
     if name == "celery":
-        return _celery()
+        return _with_server(name, "redis", celery_system.PEER)
     if not issubclass(kind, PythonPeer):
         return _checked(name, kind)
     try:
@@ -109,9 +112,9 @@ def _probe(name: str, kind: type[object]) -> PeerStatus:
     return replace(_in_python_of_its_own(kind.peer), name=name)
 
 
-def _celery() -> PeerStatus:
-    redis = _checked("celery", SYSTEMS["redis"])
-    return redis if redis.state == "missing" else _in_python_of_its_own(celery_system.PEER)
+def _with_server(name: str, server: str, peer: peer_python.Peer) -> PeerStatus:
+    status = _probe(server, SYSTEMS[server])
+    return replace(status if status.state == "missing" else _in_python_of_its_own(peer), name=name)
 
 
 def heading() -> str:

@@ -6,6 +6,7 @@ from typing import Any
 
 from quorate.bench.systems.processes import HOSTS
 from quorate.bench.systems.quorate_kv import QuorateGroup
+from quorate.chaos.process.child import python_command
 
 
 class AdminGroup(QuorateGroup):
@@ -21,3 +22,19 @@ class AdminGroup(QuorateGroup):
     async def _start(self) -> None:
         self.admins = self._free_addresses()
         await super()._start()
+
+
+class QuorateClients(AdminGroup):
+    """Three hosts, and one Python process that calls their leader."""
+
+    name = "quorate-client"
+    only_for = ("client_calls",)
+
+    @classmethod
+    def configuration(cls) -> dict[str, Any]:
+        return super().configuration() | {"load": "from outside: one Python process"}
+
+    async def _start(self) -> None:
+        await super()._start()
+        program = python_command("quorate.bench.peers.quorate_clients")
+        await self._start_client("quorate_clients", [*program, self.admins[await self.leader()]])

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.bench import results_file
+from quorate.bench.cases import client_calls
 from quorate.bench.cases.headline import OURS, ROUNDS
 from quorate.chaos.process.child import Child
 from quorate.chaos.process.errors import ChildFailed
@@ -65,6 +66,25 @@ def test_a_tiny_run_of_the_main_operations_leaves_nothing(tmp_path: Path) -> Non
     assert results["figures"]["job_vs_write"]["value"] > 1
     assert results["figures"]["job_entries"]["value"] >= 1
     assert list(data.iterdir()) == []
+    assert running_below(data) == []
+
+
+def test_a_tiny_run_makes_every_call_from_another_process(tmp_path: Path) -> None:
+    data, out = tmp_path / "data", tmp_path / "result.json"
+    data.mkdir()
+    only = ["--only", "client_calls", "--systems", "quorate-client", "--seconds", "0.01"]
+    done = subprocess.run(
+        bench(*only, "--data", str(data), "--json", str(out)),
+        env=ENV,
+        capture_output=True,
+        text=True,
+        timeout=600,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    loads = [row["quorate"] for row in results_file.read(out)["results"]["client_calls"]]
+    assert len(loads) == len(client_calls.ROWS)
+    assert all(load["ops_per_s"] > 0 and load["errors"] == 0 for load in loads), loads
+    assert "Calls from another process" in done.stdout
     assert running_below(data) == []
 
 
