@@ -129,7 +129,7 @@ soak-load: $(READY) ## fuzz the HTTP API, kill hosts under 500 runs, and look fo
 bench: $(READY) ## benchmark quorate against similar systems
 	$(PY) -m quorate.bench
 
-bench-guard: $(READY) ## check that writes, jobs, steps and tasks need no more work than before
+bench-guard: $(READY) ## check that writes, jobs, tasks and client calls need no more work than before
 	$(PY) -m pytest tests/hosts/adapters/test_pending_writes.py::test_a_step_is_one_write
 	$(PY) -m quorate.bench.guard
 

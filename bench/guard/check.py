@@ -1,4 +1,4 @@
-"""`make bench-guard`: a performance regression check for writes, jobs, steps and tasks.
+"""`make bench-guard`: a performance regression check for writes, jobs, tasks and clients.
 
 Counts are compared with a file of expected values. Each one is held, broken or
 unknown. Counts are unknown on a Python version that the file lacks, and unknown is not a pass. The
@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, cast
 
-from quorate.bench.guard import celery_counts
+from quorate.bench.guard import celery_counts, client_times
 from quorate.bench.guard.count import count, python_version
 from quorate.bench.guard.operation_counts import count_operations
 from quorate.bench.report.blocks import Table
@@ -36,6 +36,9 @@ COUNTS_LIMIT_PERCENT = 1.0
 """The margin for encodes, tasks, frames, bytes and commits."""
 TASK_LIMIT_PERCENT = 10.0
 """The margin for counts from real processes. It is less than one more call or entry."""
+TIME_LIMIT_PERCENT = 50.0
+"""The margin for processor time, which other work on the machine raises."""
+TIME_UNIT_STEPS = 1000
 INJECTED_PERCENT = 20.0
 STEPS_PER_SPIN = 3
 INJECTED_ON = "steps of the interpreter, 64 at once"
@@ -61,6 +64,8 @@ def limit_percent(name: str) -> float:
     """Return how far a metric may rise, in percent."""
     if name.endswith(celery_counts.NAME):
         return TASK_LIMIT_PERCENT
+    if name.startswith(client_times.NAME):
+        return TIME_LIMIT_PERCENT
     is_steps = name.startswith(("steps", "calls"))
     return STEPS_LIMIT_PERCENT if is_steps else COUNTS_LIMIT_PERCENT
 
@@ -149,7 +154,8 @@ def spin(steps: float) -> Callable[[], object]:
 
 def count_all(extra: Callable[[], object] | None = None) -> dict[str, float]:
     """Return every count. `extra` runs with each strong write, to inject a slowdown."""
-    return count(extra) | count_operations() | asyncio.run(celery_counts.count_task())
+    counts = count(extra) | count_operations() | asyncio.run(celery_counts.count_task())
+    return counts | asyncio.run(client_times.time_calls(spin(TIME_UNIT_STEPS)))
 
 
 def main(arguments: list[str] | None = None) -> int:
