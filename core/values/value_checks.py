@@ -12,6 +12,7 @@ from dataclasses import fields, is_dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from functools import lru_cache
 from itertools import islice
 from typing import Any, Final, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
@@ -288,6 +289,7 @@ def parts_of(item: object) -> list[tuple[str, object]] | None:
     return [] if kind is timedelta or kind is time or is_pydantic(kind) else None
 
 
+@lru_cache(maxsize=1024)
 def is_model(kind: type[Any]) -> bool:
     """Return whether the class is a Pydantic model."""
     return hasattr(kind, "model_validate") and hasattr(kind, "model_fields")

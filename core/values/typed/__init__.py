@@ -101,7 +101,7 @@ class Reader(NamedTuple):
                 raise ValueError("the int has more digits than a float")
             return
         with suppress(Exception):  # the general path finds the reason
-            if self.are_exact is not None and self.are_exact([value], SizeBudget(VISITS_MAX)):
+            if self.are_exact and self.are_exact([value], SizeBudget(VISITS_MAX)):
                 return
         try:
             check_size(value)

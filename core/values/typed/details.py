@@ -92,10 +92,19 @@ def restore_unset(value: Any, marked: Any) -> None:
         restore_unset(part, item)
 
 
-def nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
-    """Return (key or index, part of the value, plain form) for the parts that are containers."""
+def nested_parts(value: Any, plain: Any, *, flat_lists: bool = False) -> list[tuple[Any, Any, Any]]:
+    """Return (key or index, part of the value, plain form) for the parts that are containers.
+
+    A list of scalars has no details, and is included only with `flat_lists`.
+    """
     is_dict = plain.__class__ is dict
-    if _NESTED.isdisjoint(map(type, plain.values() if is_dict else plain)):
+    nested = [
+        (key, item)
+        for key, item in (plain.items() if is_dict else enumerate(plain))
+        if item.__class__ in _NESTED
+        and (flat_lists or item.__class__ is dict or not _NESTED.isdisjoint(map(type, item)))
+    ]
+    if not nested:
         return []
     value = without_root(value)
     parts: Any = value
@@ -109,10 +118,9 @@ def nested_parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
             parts |= _by_content(renamed, {key: plain[key] for key in plain if key not in parts})
     else:
         names = attributes_by_key(value.__class__) or {}
-        parts = {key: getattr(value, names.get(key, str(key)), None) for key in plain}
+        parts = {key: getattr(value, names.get(key, str(key)), None) for key, _ in nested}
         parts.update(getattr(value, "__pydantic_extra__", None) or {})  # a method may hide one
-    items = plain.items() if is_dict else enumerate(plain)
-    return [(key, parts.get(key), item) for key, item in items if item.__class__ in _NESTED]
+    return [(key, parts.get(key), item) for key, item in nested]
 
 
 def _by_plain_key(mapping: Any, plain: Any) -> dict[Any, Any]:

@@ -51,18 +51,24 @@ def _below(levels_left: int | None) -> int | None:
 
 @lru_cache(maxsize=1024)
 def class_check(kind: type[Any], levels_left: int | None = None) -> Check | None:
-    """Return `exact_check` of a class."""
-    return exact_check(Hint(kind, Scope()), levels_left)
+    """Return `exact_check` of a class, which also inspects models."""
+    return exact_check(Hint(kind, Scope()), levels_left, outer=())
 
 
-def exact_check(hint: Hint, levels_left: int | None = None) -> Check | None:
-    """Compile an annotation. Returns None if its values always need the general path."""
+def exact_check(
+    hint: Hint, levels_left: int | None = None, outer: tuple[type[Any], ...] | None = None
+) -> Check | None:
+    """Compile an annotation. Returns None if its values always need the general path.
+
+    Without `outer`, a model outside other classes needs only the right class. That is enough for a
+    `Reader`, because encoding refuses a model that would not survive.
+    """
     with suppress(Exception):  # an annotation may be anything
-        return _compile(hint, (), levels_left)
+        return _compile(hint, outer, levels_left)
     return None
 
 
-def _compile(hint: Hint, outer: tuple[type[Any], ...], levels_left: int | None) -> Check:
+def _compile(hint: Hint, outer: tuple[type[Any], ...] | None, levels_left: int | None) -> Check:
     """Compile a part of the classes `outer`. Raises `TypeError` if it is not supported."""
     annotation, scope = hint = hint.evaluated()
     kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
@@ -97,7 +103,7 @@ def _fit(column: list[Any], levels_left: int | None, budget: SizeBudget | None =
 
 
 def _compile_parts(
-    kind: Any, hint: Hint, outer: tuple[type[Any], ...], levels_left: int | None
+    kind: Any, hint: Hint, outer: tuple[type[Any], ...] | None, levels_left: int | None
 ) -> Check:
     if kind in (str, bytes):
         return lambda column, budget: budget.spend(0, sum(map(len, column)))
@@ -119,7 +125,9 @@ def _compile_parts(
             and (levels_left is None or all(list(row) == sorted(row) for row in rows))
             and items([*chain(*(row.values() for row in rows))], budget)
         )
-    hints = _field_hints(kind, outer)
+    if outer is None and is_model(kind) and not pydantic_support.is_unparametrised(kind):
+        return lambda column, budget: True
+    hints = _field_hints(kind, outer := outer or ())
     getter = itemgetter if (is_pydantic := is_model(kind)) else attrgetter
     checks = [(getter(name), _compile(hints[name], (*outer, kind), levels_left)) for name in hints]
     is_validated = is_pydantic and pydantic_support.checks_more_than_types(kind)

@@ -189,5 +189,5 @@ def is_unparametrised(kind: type[Any]) -> bool:
 def state_of(model: Any) -> dict[str, object]:
     """Return everything that Pydantic compares: fields, extra fields and private attributes."""
     held: dict[str, object] = model.__dict__
-    fields = {name: held[name] for name in model.__class__.model_fields if name in held}
+    fields = {name: held[name] for name in model.__pydantic_fields__ if name in held}
     return {**(model.__pydantic_extra__ or {}), **(model.__pydantic_private__ or {}), **fields}

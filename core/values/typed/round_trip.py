@@ -7,6 +7,7 @@ values, which may be secrets.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime
 from decimal import Decimal
@@ -26,6 +27,8 @@ ATOMS: Final = SCALARS | {int, *KEPT}
 """Plain types without parts."""
 PLAIN: Final = ATOMS | {list, tuple, dict}
 _ABSENT: Final = object()
+class_of: Callable[[object], type[Any]] = type
+"""Like `type`, with a result that type checkers know."""
 
 
 class Tolerance(NamedTuple):
@@ -70,11 +73,6 @@ def _are(given: object, back: object, kinds: type[Any] | tuple[type[Any], ...]) 
     return isinstance(given, kinds) and isinstance(back, kinds)
 
 
-def class_of(value: object) -> type[Any]:
-    """Like `type`, with a result that type checkers know."""
-    return type(value)
-
-
 def _is_equivalent(given: Any, back: Any, allowed: Tolerance) -> bool:
     kind, other = class_of(given), class_of(back)
     if _are(given, back, Enum):
@@ -92,13 +90,10 @@ def _in_object(given: Any, back: Any, allowed: Tolerance) -> str | None:
     kind = class_of(given)
     if pydantic_support.origin(kind) is not pydantic_support.origin(class_of(back)):
         return _changed(given, back)
-    inside = allowed._replace(flattened=allowed.flattened_fields)
-    if is_model(kind):
-        # Pydantic has validated the fields already, so a conversion now is a change.
-        inside = inside._replace(built=False)
-        ours, theirs = pydantic_support.state_of(given), pydantic_support.state_of(back)
-    else:
-        ours, theirs = _fields_of(given), _fields_of(back)
+    # Pydantic has validated the fields of a model already, so a conversion now is a change.
+    _, flattened, built = allowed
+    inside = Tolerance(flattened, flattened, built and not is_model(kind))
+    ours, theirs = map(pydantic_support.state_of if is_model(kind) else _fields_of, (given, back))
     for name in ours | theirs:
         if name not in ours or name not in theirs:
             return f".{name} would be {'lost' if name in ours else 'added'}"

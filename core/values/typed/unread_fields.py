@@ -36,7 +36,8 @@ class _Part(NamedTuple):
 def _parts(value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
     """Like `nested_parts`, with an attribute in place of its alias."""
     names = attributes_by_key(without_root(value).__class__) or {}
-    return [(names.get(key, key), part, item) for key, part, item in nested_parts(value, plain)]
+    parts = nested_parts(value, plain, flat_lists=True)
+    return [(names.get(key, key), part, item) for key, part, item in parts]
 
 
 def _form(value: Any) -> str:

@@ -230,3 +230,15 @@ def test_a_field_whose_value_is_on_the_class_is_stored():
         kind: str = dataclasses.field(init=False, default="order")
 
     assert codec.decode_value(codec.encode_value(Tagged())) == {"kind": "order"}
+
+
+@pytest.mark.parametrize("item_type", [int, int | list[int]], ids=["exact", "general"])
+def test_a_checked_model_is_read_back_once(item_type):
+    seen = []
+    field = Annotated[item_type, AfterValidator(lambda item: seen.append(item) or item)]
+    kind = pydantic.create_model("Counted", item=(field, ...))
+    models = [kind(item=1)]
+    seen.clear()
+    typed.check(models, list[kind], "it")
+    codec.encode_value(models)
+    assert seen == [1]
