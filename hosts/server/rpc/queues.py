@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from quorate.core.calls.pagination import PageBudget
+from quorate.core.calls.pagination import cut
 from quorate.core.group.fingerprints import FINGERPRINT
 from quorate.core.machine.jobs.job_commands import FIRST, JOBS_MAX, Take, check_rules
 from quorate.core.machine.jobs.job_rows import Verb
+from quorate.core.values import codec
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.queues import checks
 from quorate.hosts.queues.consumers import CONSUMERS_MAX, Consumer
@@ -71,8 +72,8 @@ async def put_many(
 
 def _fitting(jobs: list[View]) -> list[View]:
     """Return jobs for one answer. Those that do not fit it have only an ID and a token."""
-    budget = PageBudget(JOBS_MAX, PAGE_BYTES)
-    return [job if budget.take(job) else {"id": job["id"], "token": job["token"]} for job in jobs]
+    whole, _ = cut(jobs, JOBS_MAX, PAGE_BYTES, lambda job: len(codec.dumps(job)))
+    return whole + [{"id": job["id"], "token": job["token"]} for job in jobs[len(whole) :]]
 
 
 async def announce(call: Call, process: int, consumers: list[Consumer]) -> None:
