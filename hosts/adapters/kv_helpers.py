@@ -5,14 +5,12 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from random import random
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import quorate
 from quorate import UsageError
 from quorate.core.calls.retry import OutcomeTracker  # tidy-ok: one mechanism decides every outcome
-
-T = TypeVar("T")
 
 TIMEOUT_S = 30.0
 """The default time for one request to the cluster, including its retries."""
@@ -83,7 +81,7 @@ class Rows:
         self._kv = kv.namespace(namespace)
         self._timeout = timeout
 
-    async def _read(self, method: Callable[..., Awaitable[T]], key: object, **options: Any) -> T:
+    async def _read[T](self, method: Callable[..., Awaitable[T]], key: object, **options: Any) -> T:
         def attempt(left_s: float) -> Awaitable[T]:
             return method(key, timeout=left_s, **options)
 

@@ -18,7 +18,7 @@ import json
 import uuid
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict, dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from agents.items import TResponseInputItem
 from agents.memory import (
@@ -38,8 +38,6 @@ from quorate.hosts.adapters.kv_helpers import (
     segment,
     transactions,
 )
-
-T = TypeVar("T")
 
 PAGE_BATCHES = 1000
 RENEWAL_S_MIN = 60.0
@@ -166,11 +164,11 @@ class QuorateSession:
         """Remove all items."""
         await self._change(self._clear)
 
-    async def _change(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _change[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         async with self._changing:
             return await await_session_mutation(self._until_no_conflict(attempt))
 
-    async def _until_no_conflict(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _until_no_conflict[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         try:
             return await CONFLICTS.call(attempt)
         except _Conflict:

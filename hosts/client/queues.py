@@ -41,7 +41,7 @@ class RemoteJobs:
         self._announcing: asyncio.Task[None] | None = None
         self._is_outdated = asyncio.Event()
         self.workers.consumers.on_change = self._on_consumers_changed
-        for name in ("retry", "cancel"):
+        for name in ("retry", "cancel", "purge"):
             setattr(self, name, partial(link.change, f"jobs.{name}"))
         for name in ("page", "describe"):
             setattr(self, name, partial(link.read, f"jobs.{name}"))
@@ -103,9 +103,6 @@ class RemoteJobs:
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], options: PutOptions
     ) -> int | tuple[int, list[View]]:
         return await self._link.change("jobs.put_many", left_s, queue, jobs, tuple(options))
-
-    async def purge(self, left_s: float, queue: str, status: str, after: Any, delete: bool) -> Any:
-        return await self._link.change("jobs.purge", left_s, queue, status, after, delete)
 
     async def get(self, left_s: float, queue: str, id_: str) -> View:
         return await self._link.read("jobs.get", left_s, queue, id_)

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from quorate.core.errors import QuorateError
 from quorate.core.machine.jobs import job_commands
@@ -26,7 +26,6 @@ from quorate.hosts.queues.capacity import Capacity
 from quorate.hosts.queues.crash_isolation import Isolation, IsolationSlot
 from quorate.hosts.queues.worker_messages import CALL_S, Report, Source, Turn, View, size_of
 
-T = TypeVar("T")
 LAST_CALL_S: Final = 1.0
 CONFIRM_S: Final = 0.1
 """How long the confirmation of an offer waits for a report with which it can share a command."""
@@ -44,7 +43,7 @@ class Process(Protocol):
 
     def new_id(self) -> int: ...
     def is_open(self) -> bool: ...
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]: ...
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]: ...
     def send(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
     ) -> Awaitable[list[View]]: ...

@@ -10,7 +10,7 @@ import asyncio
 import math
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 
 from quorate.core.calls.pagination import PageBudget
 from quorate.core.errors import (
@@ -56,7 +56,6 @@ from quorate.hosts.user_code.value_validation import check_size
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
 
-T = TypeVar("T")
 CHECK_ROWS: Final = 500
 CHECK_QUEUES: Final = 200
 PAGE_BYTES: Final = 2 * 1024 * 1024
@@ -539,7 +538,7 @@ class Jobs:
             return self._gathered
         return self._figures("", STATISTICS_QUEUES_MAX)
 
-    async def gather_for(self, read: Callable[[], T]) -> T:
+    async def gather_for[T](self, read: Callable[[], T]) -> T:
         """Call `read`, which calls `statistics`, after gathering the figures a page at a time."""
         self._gathered = await self.figures(STATISTICS_QUEUES_MAX)
         try:

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from quorate.core.errors import NotFound, QuorateError, Stopped, StorageFull, Unavailable
 from quorate.core.group.crash_suspect_lock import CrashIsolation
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("quorate.queues")
 
-T = TypeVar("T")
 GRACE_S: Final = 30.0
 """The default grace period of a client's handlers. A host uses its `drain_timeout_s`."""
 REPORT_S: Final = 6.0
@@ -95,7 +94,7 @@ class Workers:
     def new_id(self) -> int:
         return self._transport.new_id()
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that `drain` waits for."""
         task = start_task(asyncio.get_running_loop(), work)
         self._tasks[task] = None

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from quorate.hosts.agents.activation.activation import Activation, activation_of
 from quorate.hosts.agents.model.departure import Departure, Phase
@@ -24,13 +24,11 @@ if TYPE_CHECKING:
     from quorate.core.group.group import Group
 
 Wake = Callable[[], object]
-Step = TypeVar("Step")
-Runner = TypeVar("Runner")
 step_owner: ContextVar[Activation | None] = ContextVar("quorate_step_owner", default=None)
 """Set while a step runs user code: the activation of its agent."""
 
 
-class StepGate(Generic[Step, Runner]):
+class StepGate[Step, Runner]:
     """Decides whether the runs of one host may start steps."""
 
     def __init__(self, group: Group, departure: Departure) -> None:

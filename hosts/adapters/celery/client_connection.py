@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 import quorate
@@ -29,7 +29,6 @@ from quorate.sync import Client, connect
 
 log = logging.getLogger("quorate.celery")
 
-T = TypeVar("T")
 SCHEME: Final = "quorate"
 NUMBERS: Final = {"timeout": 10.0, "ttl": 30.0, "silence": 3.0, "tries": 10.0}
 """The numeric parameters of a URL, with their defaults."""
@@ -170,11 +169,11 @@ class Link:
         """Return a watch of some keys. It makes no request until it is read."""
         return KeyWatch(self.kv, keys, after)
 
-    def call(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    def call[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Block on `persist`."""
         return self._bridge.run(partial(self.persist, attempt))
 
-    async def persist(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def persist[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Make an idempotent call, and repeat it for `timeout` while the cluster is unavailable."""
         return await RETRY.request(
             lambda _: attempt(), request_id="", timeout_s=self.address.timeout, chance=random.random
@@ -210,7 +209,7 @@ class Link:
         while self._batch:
             self._batch.popleft()()
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task that the exit of the process waits for. Call it on the loop."""
         task = asyncio.create_task(work)
         self._tasks.add(task)

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from asyncio.events import _get_running_loop
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import quote
 
 import quorate
@@ -19,7 +20,6 @@ import quorate.sync
 from quorate import If, Page, Record, Retry, Then, Unavailable, UsageError
 from quorate.hosts.adapters.kv_helpers import transactions
 
-T = TypeVar("T")
 RETRY: Final = Retry(6, delay=0.1)
 """Each attempt waits for the client's timeout, so together they outlast several elections."""
 NAME_CHARS_MAX: Final = 64
@@ -66,18 +66,18 @@ class KvPort:
 
     # --- entry points -----------------------------------------------------------------------------
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine of this package for an async caller."""
         return await (asyncio.to_thread(_finish, work) if self._blocking else work)
 
-    def block(self, work: Coroutine[Any, Any, T]) -> T:
+    def block[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine of this package for a blocking caller."""
         if isinstance(self._cluster, quorate.sync.Client):
             return _finish(work)
         loop = None
         with suppress(UsageError):  # it was not started
             loop = self._cluster.loop
-        if loop is None or not loop.is_running() or loop is _running_loop():
+        if loop is None or not loop.is_running() or loop is _get_running_loop():
             work.close()
             raise UsageError(
                 "a blocking call cannot use an async host or client here: use the async methods, "
@@ -149,13 +149,6 @@ class KvPort:
             if not await self.write(batch, *conditions):
                 return False
         return True
-
-
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None
 
 
 def _finish[T](work: Coroutine[Any, Any, T]) -> T:
