@@ -35,7 +35,7 @@ KNOWN: dict[str, tuple[int, tuple[str, ...]]] = {
     "lease-without-margin": (185, BELIEVES),
     "lease-counted-from-the-answer": (76, BELIEVES),
     "lease-not-begun-anew": (0, BELIEVES),
-    "old-expiry-counts": (46, BELIEVES),
+    "old-expiry-counts": (12, BELIEVES),
     "clock-sleeps-with-its-machine": (0, BELIEVES),
     "mailbox-handed-on-twice": (0, ("has already received later messages", "was handled 2 times")),
     "mailbox-dropped": (1, ("messages are not handled",)),

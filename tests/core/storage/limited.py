@@ -68,6 +68,7 @@ def file_limit(folder: Path) -> None:
 
 
 def of_another_user(folder: Path) -> None:
+    list(folder.glob("*"))  # this imports lazily, and the other user may not read Python's files
     if os.geteuid() == 0:
         os.seteuid(UNPRIVILEGED)
     try:
