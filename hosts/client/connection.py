@@ -487,7 +487,8 @@ class ClusterLink:
             return exchange.fail(connection.explain(Unsupported(f"{exchange.what} was not sent")))
         if is_old and exchange.fence == LOST:  # that host would apply the write
             return exchange.fail(LockLost(f"{exchange.what} was not sent"))
-        if exchange.until <= now:  # the shared timer is coarse
+        # The shared timer is coarse. A timeout of 0 still gets one try, as on a host.
+        if exchange.until <= now and exchange.until != exchange.made_at:
             return exchange.fail(self.unsent_error(exchange))
         self._sent_at = exchange.sent_at = now
         if self._backlog.late_flows and (
@@ -499,7 +500,7 @@ class ClusterLink:
         self._sent_bytes += len(body)
         if is_old and exchange.name == "group.propose":
             body = pack((downgrade(unpack(body)[0]),), exchange.what)
-        left_ms = int(1000 * min(exchange.until - now, TIMEOUT_MAX_S))
+        left_ms = int(1000 * min(max(0, exchange.until - now), TIMEOUT_MAX_S))
         fence = b"" if is_old else exchange.fence
         return frames.Request(
             frames.CALL, id_, left_ms, exchange.name, body, exchange.carried, fence

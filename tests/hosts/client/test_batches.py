@@ -59,3 +59,11 @@ async def test_a_bad_call_or_value_fails_alone(protocol, monkeypatch):
         *values, bad = (record.value for record in await client.kv.range("k/"))
         assert values == list(range(9))
         assert isinstance(bad, quorate.Unreadable)
+
+
+@scenario
+async def test_a_timeout_of_zero_is_enough_for_a_local_read():
+    async with connected() as (host, client):
+        await client.kv.put("k", 1)
+        for caller in (host, client):
+            assert await caller.kv.get("k", level="local", timeout=0) == 1
