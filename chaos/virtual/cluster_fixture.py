@@ -364,7 +364,7 @@ class VirtualRun(RunningCluster, ChosenFaults):
 
 @contextmanager
 def _outside_of_task() -> Generator[None]:
-    """Let the virtual loop run tasks. From Python 3.14, a thread has only one current task."""
+    """Let the virtual loop run tasks. A thread has only one current task."""
     tasks: Any = asyncio.tasks
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     tasks._leave_task(loop, task)

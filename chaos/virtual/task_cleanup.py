@@ -37,7 +37,7 @@ class GeneratorTracker:
     def close(self, coroutines: Iterable[Coroutine[Any, Any, Any]]) -> None:
         """Close the tracked generators and the coroutines of tasks, and ignore their errors."""
         generators = [one for one in self._generators if one.ag_frame is not None]
-        # Before Python 3.13, closing a task does not reach the generator that it is waiting for.
+        # Closing a task does not always reach the generator that it is waiting for.
         # Only the pending `asend` or `athrow` object does.
         waiting = [one for one in generators if one.ag_running]
         calls = [one for one in gc.get_referrers(*waiting) if _is_call(one)] if waiting else []

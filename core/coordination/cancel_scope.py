@@ -3,8 +3,8 @@
 The task is cancelled once, and only that cancellation is converted to the given error. A
 cancellation from outside stays a cancellation.
 
-`Task.cancelling()` alone cannot tell the two apart: before Python 3.13, a `TaskGroup` whose task
-has failed leaves it raised. A request from before the loss therefore counts only if its
+`Task.cancelling()` alone cannot tell the two apart: code that swallows a cancellation without
+`uncancel()` leaves it raised. A request from before the loss therefore counts only if its
 `CancelledError` is still propagating.
 """
 

@@ -215,13 +215,13 @@ async def update(
     return await write_in_turn(group, target, writer, modify, timeout)
 
 
-async def write_in_turn[R_co](
+async def write_in_turn[T](
     group: GroupTransport,
     target: UpdateTarget,
-    writer: KeyWriter[R_co],
+    writer: KeyWriter[T],
     modify: Modify,
     timeout: float | None,
-) -> R_co:
+) -> T:
     """Queue an update behind this process's others of the key, and return its result."""
     queue = group.waiting_updates.get(target) or _KeyQueue(group, target)
     waiter = _Waiter(queue, writer, modify, timeout)

@@ -251,7 +251,7 @@ class Member:
         # By now `asyncio.timeout` has withdrawn its cancellation, so a hang counts.
         task = self._task
         if self._is_left and may_wait and task and task.cancelling() and not task.done():
-            # Before Python 3.13 a failed task group leaves this mark too. A cancelled task ends.
+            # A swallowed cancellation leaves this mark too. A cancelled task ends.
             ended = partial(self._on_left, may_wait=False)
             self._timer.cancel()
             self._timer = self._transport.scheduler.call_later(CANCELLING_S, ended)

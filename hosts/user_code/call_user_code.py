@@ -94,8 +94,8 @@ async def call_in_thread(fn: Callable[..., Any], *args: Any) -> Any:
 async def call_in_task[T](fn: Callable[..., Awaitable[T]], *args: Any) -> T:
     """Await `fn(*args)` in a task of its own, which is cancelled or closed with the caller.
 
-    User code can leave its task marked as cancelling: before Python 3.13, a failed `TaskGroup`
-    does. This keeps the caller's `Task.cancelling()` and `asyncio.timeout` reliable.
+    User code can leave its task marked as cancelling: it may swallow a cancellation.
+    This keeps the caller's `Task.cancelling()` and `asyncio.timeout` reliable.
 
     Raises:
         BaseException: Whatever `fn` raised. `GeneratorExit` becomes a `RuntimeError`.

@@ -207,8 +207,7 @@ def _outcomes(history: History) -> Iterator[str]:
         answers = [one.answer for one in executions if one.outcome == "returned"]
         if ending.status == "done" and ending.answer not in answers:
             yield f"the run answered {ending.answer}, but its body returned {answers}"
-        # Before Python 3.13, a task group that has failed can make `asyncio.timeout` raise
-        # `CancelledError`. The run then fails with `Cancelled`.
+        # A body that raises `CancelledError` fails with `Cancelled`.
         own = (one.error.removesuffix("Error") for one in executions)
         if ending.status == "failed" and not any(name and name in ending.error for name in own):
             yield f"the run failed, but not through its own code: {ending.error}"

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.runner(run=run_virtual)
 
 async def steps_of_a_put(host: MiniHost) -> int:
     with WorkCounter():
-        await host.kv.put("other", 0)  # Python 3.13 counts from the second time on
+        await host.kv.put("other", 0)  # Python counts from the second time on
     with WorkCounter() as steps:
         await host.kv.put("other", 1)
     return steps.steps

@@ -70,7 +70,7 @@ def cost_of_a_turn(waiting: int) -> int:
         harness.do(c.lock_release("L", 1, b"%d" % at))
 
     with WorkCounter():
-        turn(0)  # Python 3.13 counts from the second time on
+        turn(0)  # Python counts from the second time on
     with WorkCounter() as steps:
         turn(1)
     return steps.steps

@@ -1,6 +1,4 @@
-"""Before Python 3.13, a failed `TaskGroup` leaves its task marked as cancelling. Hooks and turns
-that handle such a failure still end normally.
-"""
+"""Hooks and turns that handle the failure of a `TaskGroup` end normally."""
 
 import asyncio
 

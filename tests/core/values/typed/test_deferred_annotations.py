@@ -103,7 +103,7 @@ def test_an_annotation_that_raises_affects_only_its_own_parameter():
 def test_an_alias_of_an_undefined_name_is_a_placeholder():
     names = {"Item": Item}
     source = "type Note = Hidden\ndef f[T: Hidden](self, a: Note, b: T, c: Item): ..."
-    exec(source, names)  # tidy-ok: Python 3.11 cannot parse this
+    exec(source, names)  # tidy-ok: the definitions need globals of their own
     assert signature_of(names["f"], "f").read((1, 2, PLAIN), {}) == ((1, 2, TEA), {})
 
 
