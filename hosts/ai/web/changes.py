@@ -28,7 +28,8 @@ CHECK_GAP_S: Final = 0.1
 
 async def changes(chat: Chat, runs: Any, seen: str) -> AsyncIterator[str]:
     """Yield an event whenever the chat's version differs from the last one, at first `seen`."""
-    group: Group | None = getattr(runs, "_group", None)  # a client has no copy of the group
+    transport: object = getattr(runs, "_group", None)
+    group = transport if isinstance(transport, Group) else None  # a client has no copy of the state
     deadline = asyncio.get_running_loop().time() + RESPONSE_S
     yield "retry: 250\n\n"
     with suppress(TimeoutError):
