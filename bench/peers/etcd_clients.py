@@ -35,7 +35,7 @@ def as_text(value: Any) -> str:
     return b64encode(encoded(value)).decode()
 
 
-class Grpc:
+class GrpcCalls:
     """The calls through aetcd."""
 
     def __init__(self, client: Any) -> None:
@@ -58,7 +58,7 @@ class Grpc:
             pass
 
 
-class Gateway:
+class GatewayCalls:
     """The calls through the gateway. A lock reuses a lease, as a quorate client does."""
 
     def __init__(self, http: aiohttp.ClientSession) -> None:
@@ -101,7 +101,7 @@ async def main(address: str) -> None:
         aetcd.Client(host, int(port)) as client,
         aiohttp.ClientSession(f"http://{address}", raise_for_status=True) as http,
     ):
-        await serve_calls({"aetcd": Grpc(client), "HTTP": Gateway(http)})
+        await serve_calls({"aetcd": GrpcCalls(client), "HTTP": GatewayCalls(http)})
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ from quorate.hosts.settings.loop import run as run_loop
 CALL_TIMEOUT_S = 20.0
 
 
-class Connected:
+class ClientCalls:
     """The calls through `quorate.connect`."""
 
     def __init__(self, client: quorate.Client) -> None:
@@ -40,7 +40,7 @@ class Connected:
             pass
 
 
-class Http:
+class HttpCalls:
     """The calls through the HTTP API."""
 
     def __init__(self, http: aiohttp.ClientSession) -> None:
@@ -70,7 +70,9 @@ async def main(address: str) -> None:
         quorate.connect(address, timeout=CALL_TIMEOUT_S) as client,
         aiohttp.ClientSession(f"http://{address}", raise_for_status=True) as http,
     ):
-        await serve_calls({"Client": Connected(client), "Sync API": threads, "HTTP": Http(http)})
+        await serve_calls(
+            {"Client": ClientCalls(client), "Sync API": threads, "HTTP": HttpCalls(http)}
+        )
 
 
 if __name__ == "__main__":

@@ -503,7 +503,7 @@ class GuaranteedSender:
         Args:
             target: The name of the agent.
             durable: The message, with the reason.
-            id_: Makes a repetition of this call harmless. Its end orders a client's letters.
+            id_: Makes a retry of this call harmless. Its last digits sort a client's letters.
             request_id: The request ID that the program gave, if any.
 
         Raises:

@@ -28,7 +28,7 @@ def _cell(value: object) -> str:
 
 
 def truncated(text: str, chars_max: int) -> str:
-    """Shorten a text to `chars_max` characters, of which the last is an ellipsis."""
+    """Shorten a string to `chars_max` characters, of which the last is an ellipsis."""
     return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
 
 
