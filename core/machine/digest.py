@@ -1,8 +1,9 @@
 """The rolling digest: equal digests at an index mean equal writes and results up to that index.
 
-digest(i) = blake2b-128(digest(i-1), index, term, lengths of the parts, parts). The lengths make the
+digest(i) = hash(digest(i-1), index, term, lengths of the parts, parts). The lengths make the
 encoding unambiguous. The parts are the entry's writes and results, and exclude anything that may
-differ between hosts.
+differ between hosts. The digest reveals bugs and damage, not forgery, so the hash is XXH3-128. It
+is BLAKE2b-128 below command version 12.
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ from hashlib import blake2b
 from struct import Struct
 from typing import Final
 
+from xxhash import xxh3_128_digest
+
 from quorate.core.machine.limits import DIGESTS_KEPT_ENTRIES
+from quorate.core.version import SAFE_DEFAULTS_VERSION
 
 DIGEST_BYTES: Final = 16
 NOTHING: Final = bytes(DIGEST_BYTES)
@@ -36,11 +40,14 @@ class RollingDigest:
         digests = (saved[start : start + DIGEST_BYTES] for start in at)
         self._recent = deque(digests, maxlen=DIGESTS_KEPT_ENTRIES)
 
-    def update(self, index: int, term: int, parts: list[bytes]) -> None:
+    def update(self, index: int, term: int, parts: list[bytes], version: int) -> None:
         count = len(parts)
         head = _head_of(count)(self.value, index, term, count, *map(len, parts))
-        data = head + b"".join(parts)
-        self.value = blake2b(data, digest_size=DIGEST_BYTES).digest()
+        data = b"".join([head, *parts])
+        if version >= SAFE_DEFAULTS_VERSION:
+            self.value = xxh3_128_digest(data)
+        else:
+            self.value = blake2b(data, digest_size=DIGEST_BYTES).digest()
         self._recent.append(self.value)
 
     def back(self, entries: int) -> bytes | None:

@@ -362,7 +362,7 @@ class Machine(MachineReads):
             results = [result for _, _, result in applied]  # flat: nested lists encode half as fast
             parts.append(bytes(map(len, results)))
             parts.append(codec.dumps(list(chain.from_iterable(results))))
-        self._digest.update(index, term, parts)
+        self._digest.update(index, term, parts, self._time.log_version)
         self.applied_index = index
         self.applied_term = term
 

@@ -6,9 +6,12 @@ record from LMDB is found by `pages.py`.
 
 from __future__ import annotations
 
-from zlib import crc32
+from struct import Struct
+
+from zlib_ng.zlib_ng import crc32
 
 CRC_BYTES = 4
+_pack = Struct("<I").pack
 
 
 def seed_of(table: str) -> int:
@@ -18,12 +21,10 @@ def seed_of(table: str) -> int:
 
 def seal(seed: int, key: bytes, value: bytes) -> bytes:
     """The record as stored: CRC32 (4 bytes, little-endian) and the value."""
-    return crc32(value, crc32(key, seed)).to_bytes(CRC_BYTES, "little") + value
+    return _pack(crc32(value, crc32(key, seed))) + value
 
 
 def unseal(seed: int, key: bytes, record: bytes) -> bytes | None:
     """The value of a stored record, or None when the checksum does not match."""
     value = record[CRC_BYTES:]
-    if crc32(value, crc32(key, seed)).to_bytes(CRC_BYTES, "little") != record[:CRC_BYTES]:
-        return None
-    return value
+    return value if record.startswith(_pack(crc32(value, crc32(key, seed)))) else None

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from zlib import crc32
 
 import lmdb
 
@@ -78,8 +77,7 @@ class LmdbReader:
             raise self._broken(table, error, key) from error
         if record is None:
             return None
-        value = record[4:]
-        if crc32(value, crc32(key, seed)).to_bytes(4, "little") != record[:4]:
+        if (value := unseal(seed, key, record)) is None:
             raise self._corrupt(table, key)
         return value
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from itertools import chain
 from typing import Any
-from zlib import crc32
 
 import lmdb
 
 from quorate.core.errors import InvariantBroken, LimitExceeded
+from quorate.core.storage.checksums import seal
 from quorate.core.storage.committer import Transaction
 from quorate.core.storage.engine import (
     KEY_BYTES_MAX,
@@ -64,7 +64,7 @@ class LmdbWriter(Writer):
             raise no_table(table, self._tables) from None
         if not 0 < len(key) <= KEY_BYTES_MAX or len(value) > VALUE_BYTES_MAX:
             raise LimitExceeded(check_record(table, key, value))
-        record = crc32(value, crc32(key, seed)).to_bytes(4, "little") + value
+        record = seal(seed, key, value)
         self.bytes += len(key) + len(record)
         transaction = self._transaction
         if transaction is None:
@@ -80,7 +80,7 @@ class LmdbWriter(Writer):
         """Put the records through one cursor, so nearby keys need no search from the root."""
         database, seed = self._database(table), self._tables[table][0]
         sealed = [
-            (key, crc32(value, crc32(key, seed)).to_bytes(4, "little") + value)
+            (key, seal(seed, key, value))
             for key, value in records
             if 0 < len(key) <= KEY_BYTES_MAX and len(value) <= VALUE_BYTES_MAX
         ]

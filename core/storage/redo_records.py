@@ -15,7 +15,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from struct import Struct
 from typing import Any, Final, NamedTuple
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 from quorate.core.storage.file_errors import damaged
 from quorate.core.values import codec

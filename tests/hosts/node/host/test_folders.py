@@ -121,7 +121,7 @@ async def test_no_read_is_answered_from_a_copy_that_was_found_wrong(
         wrong = next(host for host in cluster.hosts.values() if host is not leader)
         await wrong.ready()
         machine: Machine = wrong.runtime.group.machine
-        machine._digest.update(1, 1, [b"a bit that fell over"])
+        machine._digest.update(1, 1, [b"a bit that fell over"], machine.log_version)
         await leader.kv.put("more", 1)
         error = await asyncio.wait_for(wrong.wait_stopped(), 10)
         assert isinstance(error, InvariantBroken) and "differs from that of the other hosts" in str(
