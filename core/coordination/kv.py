@@ -25,6 +25,7 @@ from quorate.core.coordination.kv_results import (
     has_large_results,
     load_results,
     record_of,
+    records_of,
     txn_result,
 )
 from quorate.core.coordination.lease_validity import Leased, lease_id
@@ -753,12 +754,12 @@ class KV:
             args = (prefix, after, self._ns, size)
             page = await self._group.read(level, timeout, query, *args)
             rows, more, revision = page
-            if any(row.value[:1] == MARK for row in rows):
+            if MARK in [row[1][:1] for row in rows]:
                 (listed, more, revision), rows = await self._group.large.current(
                     page, lambda page: large_values.fitting(page[0]), timeout, query, *args
                 )
                 more = more or len(rows) < len(listed)
-            return Page(map(record_of, rows), rows[-1].key if more else None, revision + 1)
+            return Page(records_of(rows), rows[-1].key if more else None, revision + 1)
 
         return Pages(read, after, limit, "kv.range", is_snapshot=True)
 

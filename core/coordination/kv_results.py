@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from quorate.core.calls.pagination import Page
@@ -96,6 +96,16 @@ def record_of(row: KvRecord) -> Record:
     return _new_record((key, value, version, revision, created_revision, lease))
 
 
+def records_of(rows: Sequence[Sequence[Any]]) -> Iterable[Record]:
+    """Like `record_of` for each row, without running Python code for each."""
+    if not rows:
+        return ()
+    keys, data, created_revisions, revisions, versions, leases = zip(*rows, strict=True)
+    values = codec.show_values(data, "key", keys)
+    columns = keys, values, versions, revisions, created_revisions, leases
+    return map(_new_record, zip(*columns, strict=True))
+
+
 async def load_results(
     large: LargeValueTransfer, answer: list[Any], timeout: float | None
 ) -> list[Any]:
@@ -149,8 +159,7 @@ def txn_result(
         if isinstance(part, dsl.GetPrefix):
             limit = part.limit or (None if answer[3:] else TXN_RANGE_KEYS_MAX)  # see `downgrade`
             after = row[-1][0] if len(row) == limit else None
-            records = (record_of(KvRecord(*one)) for one in row)
-            found.append(Page(records, after, receipt.revision + 1))
+            found.append(Page(records_of(row), after, receipt.revision + 1))
         elif isinstance(part, dsl.Get):
             found.append(None if row is None else record_of(KvRecord(part.key, *row)))
         else:

@@ -344,29 +344,30 @@ class KvSpace:
         self, ns: str, start: str, stop: str | None, limit: int, *, reverse: bool = False
     ) -> list[KvRecord]:
         """Return a namespace's records with start <= key < stop. None means no `stop`."""
-        low = stored_key(ns, start)
         high = ns.encode() + b"\1" if stop is None else stored_key(ns, stop)
-        skip = len(ns.encode()) + 1
-        rows = self._fx.scan(KV, low, high, reverse=reverse, limit=limit)
-        return [record_of(stored[skip:].decode(), data) for stored, data in rows]
+        return self._scan(ns, stored_key(ns, start), high, reverse=reverse, limit=limit)
 
     def range_prefix(
-        self, ns: str, prefix: str, start: str, limit: int, *, reverse: bool = False
+        self, ns: str, prefix: str, start: str, limit: int, **options: Any
     ) -> list[KvRecord]:
-        """Records of a namespace that begin with `prefix` and are not below `start`."""
+        """Return the records that begin with `prefix` and are not below `start`."""
         base = stored_key(ns, prefix)
-        skip = len(ns.encode()) + 1
         low = max(base, stored_key(ns, start))
-        rows = self._fx.scan(KV, low, prefix_stop(base), reverse=reverse, limit=limit)
-        return [record_of(stored[skip:].decode(), data) for stored, data in rows]
+        return self._scan(ns, low, prefix_stop(base), limit=limit, **options)
 
-    def range_below(self, ns: str, prefix: str, stop: str | None, limit: int) -> list[KvRecord]:
+    def range_below(
+        self, ns: str, prefix: str, stop: str | None, limit: int, **options: Any
+    ) -> list[KvRecord]:
         """Return the records that begin with `prefix` and are below `stop`, highest first."""
         low, high = stored_key(ns, prefix), prefix_stop(stored_key(ns, prefix))
         if stop is not None and (high is None or stored_key(ns, stop) < high):
             high = stored_key(ns, stop)
         if high is not None and high <= low:
             return []
+        return self._scan(ns, low, high, reverse=True, limit=limit, **options)
+
+    def _scan(self, ns: str, low: bytes, high: bytes | None, **options: Any) -> list[KvRecord]:
+        """`options` are those of `Store.scan`."""
         skip = len(ns.encode()) + 1
-        rows = self._fx.scan(KV, low, high, reverse=True, limit=limit)
+        rows = self._fx.scan(KV, low, high, **options)
         return [record_of(stored[skip:].decode(), data) for stored, data in rows]

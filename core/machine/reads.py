@@ -43,8 +43,8 @@ from quorate.core.machine.watch_history import EventLog
 from quorate.core.machine.write_batch import WriteBatch
 from quorate.core.values import codec
 
-PAGE_STEP_RECORDS = 32
-"""The number of records read at a time for a page. Each can be a megabyte."""
+STEP_BYTES = 1 << 20
+"""How much a long range reads at a time."""
 GET_KEYS_MAX = 1000
 """The number of keys in one `get_many`."""
 
@@ -125,7 +125,7 @@ class MachineReads(AgentReads):
         self, prefix: str, ns: str, *, start: str = "", step: int = 100
     ) -> Iterator[KvRecord]:
         """All records that begin with `prefix`, in key order, read `step` at a time."""
-        while page := self._kv.range_prefix(ns, prefix, start, step, reverse=False):
+        while page := self._kv.range_prefix(ns, prefix, start, step, bytes_max=STEP_BYTES):
             yield from page
             start = page[-1].key + "\0"
 
@@ -134,14 +134,14 @@ class MachineReads(AgentReads):
     ) -> tuple[list[KvRecord], bool, int]:
         """Return one page after the key `after`: (records, whether more follow, revision)."""
         start = after + "\0" if after else ""
-        rows = self.kv_rows(prefix, ns, start=start, step=min(limit + 1, PAGE_STEP_RECORDS))
+        rows = self.kv_rows(prefix, ns, start=start, step=limit + 1)
         return *cut(rows, limit, size=_size_of), self.revision
 
     def kv_rows_reverse(
         self, prefix: str, ns: str, *, stop: str | None = None, step: int = 100
     ) -> Iterator[KvRecord]:
         """As `kv_rows`, in descending order and below the key `stop`."""
-        while page := self._kv.range_below(ns, prefix, stop, step):
+        while page := self._kv.range_below(ns, prefix, stop, step, bytes_max=STEP_BYTES):
             yield from page
             stop = page[-1].key
 
@@ -149,8 +149,7 @@ class MachineReads(AgentReads):
         self, prefix: str, after: str, ns: str, limit: int
     ) -> tuple[list[KvRecord], bool, int]:
         """As `kv_page`, in descending order."""
-        step = min(limit + 1, PAGE_STEP_RECORDS)
-        rows = self.kv_rows_reverse(prefix, ns, stop=after or None, step=step)
+        rows = self.kv_rows_reverse(prefix, ns, stop=after or None, step=limit + 1)
         return *cut(rows, limit, size=_size_of), self.revision
 
     def kv_many(self, keys: list[str], ns: str) -> list[KvRecord]:

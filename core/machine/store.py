@@ -51,8 +51,12 @@ class Store(Protocol):
         *,
         reverse: bool = False,
         limit: int | None = None,
+        bytes_max: int | None = None,
     ) -> list[tuple[bytes, bytes]]:
-        """Return up to `limit` records with start <= key < stop, in key order or in reverse."""
+        """Return up to `limit` records with start <= key < stop, in key order or in reverse.
+
+        The scan also ends after the record that reaches `bytes_max`.
+        """
         ...
 
 

@@ -5,16 +5,18 @@ A layer has a dict for each table, in which None marks a deleted key. The upper 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from quorate.core.storage.engine import LogEngine, Record
+from quorate.core.storage.engine import Engine, Record
 from quorate.core.storage.sorted_table import SortedTable
 
 Value = bytes | None
 """None is a tombstone."""
 
 Entry = tuple[bytes, Value]
+Span = tuple[bytes, bytes | None]
+"""The keys with start <= key < stop. None means no stop."""
 Slice = tuple[str, list[Entry]]
 """A table, and entries of it in the order of their keys."""
 
@@ -24,9 +26,6 @@ RECORD_OVERHEAD_BYTES = 120
 ABSENT = object()
 
 _CHUNK_RECORDS_MAX = 2048
-
-ChunkScan = Callable[[bytes, bytes | None, int | None], list[Record]]
-"""(start, stop, limit) -> records of the store in the direction of the scan"""
 
 
 class Layer:
@@ -101,48 +100,47 @@ def laid_over(upper: Iterator[Entry], lower: Iterator[Entry], *, reverse: bool) 
         yield from lower
 
 
-def in_chunks(
-    scan: ChunkScan, start: bytes, stop: bytes | None, *, reverse: bool, limit: int | None
+def _in_chunks(
+    engine: Engine,
+    table: str,
+    span: Span,
+    *,
+    reverse: bool,
+    limit: int | None,
+    bytes_max: int | None,
 ) -> Iterator[Entry]:
     """Scan a store lazily, starting with about `limit` records and doubling the chunk size."""
     # A record can have megabytes, so read no more than the limit unless tombstones hide some.
     chunk = None if limit is None else max(1, min(limit, _CHUNK_RECORDS_MAX))
-    while True:
-        records = scan(start, stop, chunk)
+    while records := engine.scan(table, *span, reverse=reverse, limit=chunk, bytes_max=bytes_max):
         yield from records
-        if chunk is None or len(records) < chunk:
+        if bytes_max is None and len(records) != chunk:
             return
-        if reverse:
-            stop = records[-1][0]
-        else:
-            start = records[-1][0] + b"\0"
-        chunk = min(2 * chunk, _CHUNK_RECORDS_MAX)
-
-
-def living(entries: Iterator[Entry], limit: int | None) -> list[Record]:
-    """Drops tombstones and stops at the limit."""
-    found = ((key, value) for key, value in entries if value is not None)
-    return list(found if limit is None else islice(found, limit))
+        last = records[-1][0]
+        span = (span[0], last) if reverse else (last + b"\0", span[1])
+        chunk = chunk and min(2 * chunk, _CHUNK_RECORDS_MAX)
 
 
 def scan_layers(
-    engine: LogEngine,
+    engine: Engine,
     layers: Iterable[Layer | None],
     table: str,
-    span: tuple[bytes, bytes | None],
+    span: Span,
     *,
     reverse: bool,
     limit: int | None,
+    bytes_max: int | None = None,
 ) -> list[Record]:
     """Scan `engine` as if it already contained `layers`, which are ordered oldest first."""
-    entries = in_chunks(
-        lambda low, high, chunk: engine.scan(table, low, high, reverse=reverse, limit=chunk),
-        *span,
-        reverse=reverse,
-        limit=limit,
-    )
-    for layer in layers:
-        if layer is not None and layer.tables[table].records:
-            above = layer.tables[table].scan(*span, reverse=reverse)
-            entries = laid_over(above, entries, reverse=reverse)
-    return living(entries, limit)
+    tables = [layer.tables[table] for layer in layers if layer and layer.tables[table].has(*span)]
+    if not tables:
+        return engine.scan(table, *span, reverse=reverse, limit=limit, bytes_max=bytes_max)
+    entries = _in_chunks(engine, table, span, reverse=reverse, limit=limit, bytes_max=bytes_max)
+    for above in tables:
+        entries = laid_over(above.scan(*span, reverse=reverse), entries, reverse=reverse)
+    records: list[Record] = []
+    for record in islice(((key, value) for key, value in entries if value is not None), limit):
+        records.append(record)
+        if bytes_max is not None and (bytes_max := bytes_max - sum(map(len, record))) <= 0:
+            break
+    return records

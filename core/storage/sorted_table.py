@@ -75,6 +75,12 @@ class SortedTable(Generic[V]):
             keys[low:high] = sorted(keys[low:high] + among)
         keys += behind_all
 
+    def has(self, start: bytes, stop: bytes | None) -> bool:
+        """Return whether there is a record with start <= key < stop."""
+        keys = self.keys()
+        low = bisect_left(keys, start)
+        return low < len(keys) and (stop is None or keys[low] < stop)
+
     def scan(self, start: bytes, stop: bytes | None, *, reverse: bool) -> Iterator[tuple[bytes, V]]:
         """Yield the records with start <= key < stop. Do not remove keys during the scan."""
         keys = self.keys()

@@ -156,12 +156,15 @@ class StateStore:
         *,
         reverse: bool = False,
         limit: int | None = None,
+        bytes_max: int | None = None,
     ) -> list[Record]:
-        """Return up to `limit` records with start <= key < stop, reading only as far as needed."""
+        """Like `Engine.scan`, with the unflushed writes. It reads only as far as needed."""
         if table not in self._active.tables:
             raise self._no_table(table)
-        layers = (self._frozen, self._active)
-        return scan_layers(self._engine, layers, table, (start, stop), reverse=reverse, limit=limit)
+        layers, span = (self._frozen, self._active), (start, stop)
+        return scan_layers(
+            self._engine, layers, table, span, reverse=reverse, limit=limit, bytes_max=bytes_max
+        )
 
     # --- unflushed data ---------------------------------------------------------------------------
 

@@ -13,7 +13,7 @@ thousand levels deep would crash the process.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
@@ -283,6 +283,17 @@ def show_value(data: bytes, kind: str, name: str = "") -> Any:
         return read_value(data, kind, name)
     except Unreadable as error:
         return error
+
+
+def show_values(encoded: Sequence[bytes], kind: str, names: Iterable[str]) -> list[Any]:
+    """Like `show_value` for each. If all are valid, one call of the decoder reads them."""
+    with suppress(Malformed):
+        # The secret marker after each value shows that none has run into the next.
+        pairs = _list(2 * len(encoded), (_END.join(encoded), _END))
+        items = loads(pairs, depth_max=READ_DEPTH_MAX + 1, semantic=_USUAL)
+        if items[1::2] == [_END_VALUE] * len(encoded):
+            return items[::2]
+    return [show_value(data, kind, name) for data, name in zip(encoded, names, strict=True)]
 
 
 def show_parts(data: bytes, what: str) -> Any:

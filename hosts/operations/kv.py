@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 
 SECTION = "Keys, names and locks"
 KEY = "/v1/kv/{key+}"
-LIST_STEP_RECORDS: Final = 64
 ROW_FIELDS_BYTES: Final = 51
 """What the numbers and the framing of a record add to the size of a page."""
 
@@ -318,25 +317,26 @@ async def list_keys(call: Call, request: ListKeys) -> Records:
 
     Each page is read at one revision, and includes the values.
     """
-    from quorate.core.coordination.kv import record_of
+    from quorate.core.coordination.kv import records_of
     from quorate.core.machine.large_values import size_of
 
     def row_bytes(row: KvRecord) -> int:
         return len(row.key.encode()) + size_of(row.value) + ROW_FIELDS_BYTES
 
     def read_page(machine: Machine) -> tuple[Sequence[KvRecord], bool]:
+        step = request.limit + 1
         if request.reverse:
             stop = request.after or None
-            found = machine.kv_rows_reverse(request.prefix, "", stop=stop, step=LIST_STEP_RECORDS)
+            found = machine.kv_rows_reverse(request.prefix, "", stop=stop, step=step)
         else:
             start = request.after + "\0" if request.after else ""
-            found = machine.kv_rows(request.prefix, "", start=start, step=LIST_STEP_RECORDS)
+            found = machine.kv_rows(request.prefix, "", start=start, step=step)
         return fitting(found, request.limit, row_bytes)
 
     group = call.host.runtime.group
     page = await group.read(request.level, call.timeout, read_page)
     (_, more), rows = await group.large.current(page, lambda page: page[0], call.timeout, read_page)
-    records = [_shown(record_of(row)) for row in rows]
+    records = list(map(_shown, records_of(rows)))
     return Records(records, **cursor(records[-1].key if more else None))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from itertools import accumulate
 
 from quorate.core.machine.store import TABLES
 
@@ -44,6 +45,7 @@ class DictStore:
         *,
         reverse: bool = False,
         limit: int | None = None,
+        bytes_max: int | None = None,
     ) -> list[tuple[bytes, bytes]]:
         rows = self.tables[table]
         keys = self._sorted[table]
@@ -54,6 +56,9 @@ class DictStore:
         in_range = keys[low:high]
         if reverse:
             in_range.reverse()
+        if bytes_max is not None:
+            sizes = accumulate(len(key) + len(rows[key]) for key in in_range[:limit])
+            in_range = in_range[: bisect_left(list(sizes), bytes_max) + 1]
         return [(key, rows[key]) for key in in_range[:limit]]
 
     def copy(self) -> DictStore:

@@ -6,7 +6,9 @@ from __future__ import annotations
 
 import os
 import random
+from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import accumulate
 from pathlib import Path
 
 import pytest
@@ -135,7 +137,13 @@ class OverlayMachine(RuleBasedStateMachine):
         if reverse:
             wanted.reverse()
         found = self.store.scan("kv", start, high, reverse=reverse, limit=limit)
-        assert found == (wanted if limit is None else wanted[:limit])
+        assert found == wanted[:limit]
+        for bytes_max in (1, 9, 30):
+            found = self.store.scan(
+                "kv", start, high, reverse=reverse, limit=limit, bytes_max=bytes_max
+            )
+            totals = list(accumulate(len(key) + len(value) for key, value in wanted))
+            assert found == wanted[: bisect_left(totals, bytes_max) + 1][:limit]
 
     @invariant()
     def every_read_sees_every_write(self) -> None:

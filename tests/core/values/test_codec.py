@@ -174,3 +174,26 @@ def test_a_short_value_is_read_or_refused_as_any_other(kind):
             for filler in (1, 24, 255):
                 data = bytes([head, *[filler] * size])
                 assert outcome(codec.decode_value, data) == outcome(codec.loads, data), data
+
+
+ENCODED = st.sampled_from([None, 1, "text", b"\x48" * 9, [1, [2]], {"a": Decimal("-0")}]).map(
+    codec.encode_value
+)
+PIECES = st.sampled_from(
+    [b"", b"\x82", b"\x83\x01", b"\x49", b"\x01\x02", b"\x01\x02\x03", b"\xc2"]
+)
+
+
+@given(st.lists(ENCODED | PIECES | st.binary(max_size=3), max_size=6))
+def test_values_that_are_read_together_do_not_affect_each_other(encoded):
+    names = [str(at) for at in range(len(encoded))]
+    alone = [codec.show_value(data, "key", name) for data, name in zip(encoded, names, strict=True)]
+    assert repr(codec.show_values(encoded, "key", names)) == repr(alone)
+
+
+@pytest.mark.parametrize("levels", [48, 49])
+def test_values_that_are_read_together_keep_the_limit_on_depth(levels):
+    data = b"\x81" * levels + b"\x01"
+    assert repr(codec.show_values([data], "key", ["k"])) == repr(
+        [codec.show_value(data, "key", "k")]
+    )
