@@ -45,9 +45,9 @@ from quorate.core.system.forks import tell_children
 
 FOLLOW_S: Final = 0.25
 FILE_BYTES_MAX: Final = 4 << 20
-"""The size of a redo file. A checkpoint starts at half of it, and commits above a quarter bypass
-it.
-"""
+"""The size of a redo file. A checkpoint starts at half of it."""
+COMMIT_BYTES_MAX: Final = 256 << 10
+"""A larger commit bypasses the file, because writing it twice takes longer than a second sync."""
 ROOM_FILES: Final = 16
 """Redo files are used only while the map and the disk have room for this many, for checkpoints."""
 HAND_OVER_S: Final = 0.0005
@@ -135,7 +135,7 @@ class RedoEngine:
             return
         writer = self._begin(done)
         mark = self._mark if self._stored_facts is self.lmdb.store.facts else None
-        if mark and self._files and not writer.has_ranges and writer.bytes <= FILE_BYTES_MAX // 4:
+        if mark and self._files and not writer.has_ranges and writer.bytes <= COMMIT_BYTES_MAX:
             mark = RedoCheckpoint(mark.salt, mark.number + 1)
             record = record_of(mark, writer.writes)
             if self._at + len(record) <= FILE_BYTES_MAX:
@@ -313,9 +313,7 @@ class RedoEngine:
         reverse: bool = False,
         limit: int | None = None,
     ) -> list[Record]:
-        layers = [layer for layer in (self._frozen, self._active) if layer and layer.records]
-        if not layers or table not in self._tables:
-            return self.lmdb.scan(table, start, stop, reverse=reverse, limit=limit)
+        layers = (self._frozen, self._active) if table in self._tables else ()
         return scan_layers(self.lmdb, layers, table, (start, stop), reverse=reverse, limit=limit)
 
     def last(self, table: str) -> Record | None:

@@ -27,6 +27,7 @@ SEEDS = range(40 if os.environ.get("QUORATE_SOAK") == "1" else 2)
 @pytest.fixture(autouse=True)
 def small_files(monkeypatch):
     monkeypatch.setattr(redo_engine, "FILE_BYTES_MAX", 10 * BLOCK_BYTES)
+    monkeypatch.setattr(redo_engine, "COMMIT_BYTES_MAX", 10 * BLOCK_BYTES // 4)
     monkeypatch.setattr(redo_files, "GROWTH_BYTES", 2 * BLOCK_BYTES)
 
 
