@@ -11,6 +11,7 @@ import asyncio
 import weakref
 from collections import deque
 from collections.abc import Callable
+from itertools import chain
 from types import TracebackType
 from typing import Any, Final
 
@@ -107,7 +108,8 @@ class Subscriptions:
         self._revision_now = revision_now
         self._places: dict[Place, PrefixIndex[Subscription | RecentChanges]] = {}
         self._abandoned: list[RecentChanges] = []
-        self._owners: dict[Owner, Subscription] = {}
+        self._owners: dict[Owner, list[Subscription]] = {}
+        """An owner has several if its client has asked again before the first call ended."""
         self._stopped = False
         self.waiting = self.tracked = 0
         """The numbers of subscriptions and of `RecentChanges`. Without any, no event is needed."""
@@ -139,7 +141,8 @@ class Subscriptions:
 
     def of_owner(self, owner: Owner) -> Subscription:
         """Subscribe to the events of `owner`'s claim on a lock or an election."""
-        one = self._owners[owner] = self._begin(owner)
+        one = self._begin(owner)
+        self._owners.setdefault(owner, []).append(one)
         return one
 
     def _begin(self, where: tuple[Place, str] | Owner) -> Subscription:
@@ -154,7 +157,9 @@ class Subscriptions:
         """Remove a subscription. `Subscription.end` calls this once."""
         self.waiting -= 1
         if isinstance(one.where, bytes):
-            del self._owners[one.where]
+            self._owners[one.where].remove(one)
+            if not self._owners[one.where]:
+                del self._owners[one.where]
         else:
             self._remove(one, *one.where)
 
@@ -182,7 +187,7 @@ class Subscriptions:
                 if place in places:
                     concerned += places[place].of(key)
             if info in owners:
-                concerned.append(owners[info])
+                concerned += owners[info]
             if concerned:
                 event = Event(*flat)
                 for one in concerned:
@@ -220,7 +225,7 @@ class Subscriptions:
 
     def _everyone(self) -> list[Subscription | RecentChanges]:
         places = [one for place in self._places.values() for one in place.all()]
-        return [*self._owners.values(), *places]
+        return [*chain(*self._owners.values()), *places]
 
     def statistics(self) -> dict[str, object]:
         return {"waiting": self.waiting}

@@ -39,17 +39,13 @@ async def wait_granted(group: WatchSource, place: ClaimId, lease: ClaimLease | N
         token = group.machine.claim_token(*place)
         if token != 0:
             return token
-        if lease is None:  # a remote holder, which may have two waits on this host
-            with group.subscriptions.under(place.kind, place.name) as notification:
-                await notification.wait()
-        elif lease.lost:
+        if lease is not None and lease.lost:
             return None
-        else:
-            await _notification(group, place, lease)
+        await _notification(group, place, lease)
 
 
-async def _notification(group: WatchSource, place: ClaimId, lease: ClaimLease) -> None:
-    """Wait for an event on this claim, or for the loss of its lease.
+async def _notification(group: WatchSource, place: ClaimId, lease: ClaimLease | None) -> None:
+    """Wait for an event on this claim, or for the loss of its lease. A client watches its own.
 
     No event names a sharer that is granted along with the head of the queue, so sharers subscribe
     to the whole lock.
@@ -60,13 +56,15 @@ async def _notification(group: WatchSource, place: ClaimId, lease: ClaimLease) -
         if alone
         else waits.under(place.kind, place.name) as notification
     ):
+        if lease is None:
+            return await notification.wait()
 
         def on_lost(why: str) -> None:
             notification.wake()
 
         lease.when_lost(on_lost)
         try:
-            await notification.wait()
+            return await notification.wait()
         finally:
             lease.no_longer(on_lost)
 
