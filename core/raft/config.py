@@ -24,6 +24,8 @@ class RaftConfig:
     """After losing its link to the leader, a follower waits 1 to 3 times this before a pre-vote."""
     commit_notice_s: float = 0.002
     """If nothing waits on a follower, it learns of a commit with the next entries, or this late."""
+    spare_voter_s: float = 0.002
+    """On a fast network, a read round goes to a majority first, and to the others this late."""
     learner_batch_s: float = 0.02
     """A learner on which nothing waits gets new entries and commits at most this often."""
     probe_retry_s: float = 0.3

@@ -25,8 +25,8 @@ class ReadRounds:
         self.answers = 0
         """How often a follower has confirmed a round that was new to it."""
         self.gathering: list[ReadDone] = []
-        self.waiting: deque[tuple[int, int, list[ReadDone], int]] = deque()
-        """(round, read point, reads, `answers` at its start) for each unconfirmed round."""
+        self.waiting: deque[tuple[int, int, list[ReadDone], int, float]] = deque()
+        """(round, read point, reads, `answers` at its start, start) of each unconfirmed round."""
 
     def ask(self, done: ReadDone) -> None:
         """A read arrived; it joins the next round."""
@@ -39,23 +39,28 @@ class ReadRounds:
         """
         return bool(self.waiting) and self.answers - self.waiting[0][3] >= count
 
-    def start_round(self, commit_index: int) -> None:
+    @property
+    def waiting_since(self) -> float:
+        """When the oldest unconfirmed round began. There must be one."""
+        return self.waiting[0][4]
+
+    def start_round(self, commit_index: int, now: float) -> None:
         """Start a round for the gathered reads. All later append messages must carry its number."""
         self.round += 1
-        self.waiting.append((self.round, commit_index, self.gathering, self.answers))
+        self.waiting.append((self.round, commit_index, self.gathering, self.answers, now))
         self.gathering = []
 
     def confirm(self, confirmed_round: int) -> list[tuple[int, list[ReadDone]]]:
         """Return (read point, reads) for the rounds up to the one that a majority has confirmed."""
         answered: list[tuple[int, list[ReadDone]]] = []
         while self.waiting and self.waiting[0][0] <= confirmed_round:
-            _, index, reads, _ = self.waiting.popleft()
+            _, index, reads, _, _ = self.waiting.popleft()
             answered.append((index, reads))
         return answered
 
     def abandon(self) -> list[ReadDone]:
         """Remove and return all reads, because the leadership was lost."""
-        lost = [done for _, _, reads, _ in self.waiting for done in reads] + self.gathering
+        lost = [done for _, _, reads, _, _ in self.waiting for done in reads] + self.gathering
         self.waiting.clear()
         self.gathering = []
         return lost
