@@ -22,7 +22,11 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, Final
 
-from quorate.core.calls.background_calls import forget_earlier_turns, wait_for_earlier_turns
+from quorate.core.calls.background_calls import (
+    call_context,
+    forget_earlier_turns,
+    wait_for_earlier_turns,
+)
 from quorate.core.errors import OutcomeUnknown, QuorateError, Stopped, UsageError
 from quorate.core.system.fence import Grant, add_grant, current_fence, remove_grant
 from quorate.core.system.tasks import shield, start_task
@@ -124,26 +128,29 @@ class Bridge:
 
     def _start_calls(self) -> None:
         self._woken_by = None
-        while self._new and not self.closed:
-            call = self._new.popleft()
-            self._loop.create_task(  # tidy-ok: a task cancelled before its start would wake nobody
-                self._perform(call), context=call.context, eager_start=True
-            )
+        # A shared wake-up may overtake what a caller has scheduled with `soon`. That needs one turn
+        # to run, and the tasks that it starts or cancels need another.
+        if calls := [self._new.popleft() for _ in range(len(self._new))]:
+            self._loop.call_soon(self._loop.call_soon, self._start, calls)
+
+    def _start(self, calls: list[_Call]) -> None:
+        for call in calls:
+            if call in self._waiting and not self.closed:
+                self._loop.create_task(  # tidy-ok: one cancelled before its start would wake nobody
+                    self._perform(call), context=call.context, eager_start=True
+                )
 
     async def _perform(self, call: _Call) -> None:
         call.task = asyncio.current_task()
         try:
-            # A shared wake-up may overtake what this caller scheduled with `soon`. That needs one
-            # turn to run, and the tasks that it starts or cancels need another.
-            for _ in range(2):
-                await asyncio.sleep(0)
-            if lost := _loss(call.blocks):
+            if call.blocks and (lost := _loss(call.blocks)):
                 raise lost
             for block in call.blocks:
                 block.calls.add(call)
-            if call.may_wait:
-                await wait_for_earlier_turns()
-            forget_earlier_turns()
+            if call_context.get():
+                if call.may_wait:
+                    await wait_for_earlier_turns()
+                forget_earlier_turns()
             call.outcome = await call.begin(), None
         except asyncio.CancelledError:
             if lost := _loss(call.blocks):

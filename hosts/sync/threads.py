@@ -24,6 +24,7 @@ from typing import Any, Final
 
 from quorate.core.group.loop_guard import complete
 from quorate.core.system.platform import thread_exists
+from quorate.hosts.settings.loop import loop_factory
 from quorate.hosts.user_code.call_user_code import use_executor
 
 Serve = Callable[[asyncio.AbstractEventLoop], None]
@@ -74,7 +75,7 @@ class LoopThread:
         self.loop = (
             asyncio.SelectorEventLoop(_EventletSelector())
             if uses_eventlet()
-            else asyncio.new_event_loop()
+            else (loop_factory() or asyncio.new_event_loop)()
         )
         self._thread = threading.Thread(target=serve, args=(self.loop,), name="quorate")
         self._thread.daemon = True

@@ -106,3 +106,22 @@ def test_closing_ends_a_waiting_call_and_refuses_the_next(bridge):
             call.result(WAIT_S)
     with pytest.raises(Stopped):
         bridge.run(forever)
+
+
+def test_a_call_that_was_interrupted_before_its_start_never_runs(bridge, monkeypatch):
+    ran = []
+
+    async def note(name):
+        ran.append(name)
+
+    def interrupt():
+        raise KeyboardInterrupt
+
+    is_free = threading.Event()
+    bridge.soon(lambda: is_free.wait(WAIT_S))
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(bridge._thread, "waiter", lambda: (lambda: None, interrupt))
+        bridge.run(lambda: note("interrupted"))
+    is_free.set()
+    bridge.run(lambda: note("next"))
+    assert ran == ["next"]
