@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from quorate.core.errors import QuorateError
 from quorate.core.group.deadlines import Deadlines
 from quorate.core.group.failure_rules import Failure, ending_error, refusal_error, row_of
+from quorate.core.group.pending import Waiter
 from quorate.core.structures.histogram import Histogram
 from quorate.core.system.clock import Clock, Scheduler
 
@@ -35,7 +36,7 @@ class Read:
 
     __slots__ = ("bucket", "called_at", "reads", "waiter")
 
-    def __init__(self, reads: Reads, waiter: asyncio.Future[int], called_at: float) -> None:
+    def __init__(self, reads: Reads, waiter: Waiter, called_at: float) -> None:
         self.reads = reads
         self.waiter = waiter
         self.called_at = called_at
@@ -88,25 +89,29 @@ class Reads:
 
         Raises `Timeout`, `NoLeader`, `NoQuorum` or `Stopped`.
         """
-        read = self._enter(timeout_s)
+        waiter = self.make_future()
+        read = self.enter(timeout_s, waiter)
         try:
-            return await read.waiter
+            return await waiter
         except asyncio.CancelledError:
-            self._leave(read)
+            self.leave(read)
             raise
 
-    def _enter(self, timeout_s: float) -> Read:
+    def enter(self, timeout_s: float, waiter: Waiter) -> Read:
+        """Like `wait_read_point`, but give the outcome to `waiter`, which must not raise."""
         if self._closed is not None:
             raise ending_error(self._closed)
         now = self.clock.monotonic()
-        read = Read(self, self.make_future(), now)
+        read = Read(self, waiter, now)
         read.bucket = self.deadlines.add(now + timeout_s, read)
         self._waiting[read] = None
         self._reads_total += 1
-        self._plan_flush()
+        if not self._flush_planned:
+            self._plan_flush()
         return read
 
-    def _leave(self, read: Read) -> None:
+    def leave(self, read: Read) -> None:
+        """Drop a read whose caller is no longer waiting."""
         self._waiting.pop(read, None)
         for round_ in self._rounds:
             round_.members.pop(read, None)
@@ -176,7 +181,7 @@ class Reads:
             return  # its reads have moved to another round
         else:  # a late answer is valid, and with a slow leader every answer is late
             for read in round_.members:
-                self._leave(read)
+                self.leave(read)
         if index is None:
             self._on_refused(round_, refusal)
             return
@@ -204,7 +209,7 @@ class Reads:
         self._waiting = {**round_.members, **self._waiting}
 
     def _end(self, read: Read, error: QuorateError) -> None:
-        self._leave(read)
+        self.leave(read)
         if not read.waiter.done():
             read.waiter.set_exception(error)
 

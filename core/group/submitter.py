@@ -22,6 +22,7 @@ from quorate.core.group.pending import (
     Ended,
     Pending,
     ProposerLimits,
+    Waiter,
 )
 from quorate.core.group.proposer import Proposer
 from quorate.core.structures.histogram import Histogram
@@ -92,15 +93,25 @@ class Submitter:
             raise
 
     def submit_nowait(
-        self, command: tuple[Any, ...], size_bytes: int, timeout_s: float, fence: bytes = b""
+        self,
+        command: tuple[Any, ...],
+        size_bytes: int,
+        timeout_s: float,
+        fence: bytes = b"",
+        waiter: Waiter | None = None,
     ) -> Pending:
-        """Queue `command`, or raise `Overloaded` or `Stopped`. Its waiter gets the result."""
+        """Queue `command`, or raise `Overloaded` or `Stopped`.
+
+        Its waiter, by default a new future, gets the result. It is called while an entry is being
+        applied, so it must not raise.
+        """
         if self.damage:
             self.check(command)
         now = self.clock.monotonic()
         deadline = now + timeout_s
         size_bytes += COMMAND_OVERHEAD_BYTES + len(fence)
-        pending = Pending(command, size_bytes, self.make_future(), deadline, self, now, fence)
+        waiter = waiter or self.make_future()
+        pending = Pending(command, size_bytes, waiter, deadline, self, now, fence)
         if evicted := self.proposer.add(pending):
             self._end(evicted)
         pending.bucket = self.deadlines.add(deadline, pending)

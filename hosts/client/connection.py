@@ -66,6 +66,8 @@ CUT_OFF_PULSES: Final = 3
 """A client looks for another host after this many pulses in which its host could not serve."""
 AGAIN_S: Final = 0.1
 AGAIN_MAX_S: Final = 1.0
+GATHER_TURNS_MAX: Final = 4
+"""While calls are open, a message waits for this many turns of the loop, if each adds a call."""
 ORDER_S: Final = 0.5
 """New calls wait this long for the changes that a leaving host has not answered yet."""
 LEADER_S: Final = 2.0
@@ -87,7 +89,17 @@ RESULT_WAITS_RATIO: Final = 0.9
 
 
 def _takes_fence(name: str, args: tuple[Any, ...]) -> bool:
-    return is_fenced(args[0]) if name == "group.propose" else name.startswith(FENCED)
+    return is_fenced(args[0]) if name == frames.PROPOSE else name.startswith(FENCED)
+
+
+def _context_of(call: PendingCall) -> bytes:
+    """Encode the caller's trace and attempt, as far as the host needs them."""
+    carried = tracing.capture() if call.name.startswith(TRACED) else None
+    if call.changes and not call.name.startswith(FINGERPRINTED):
+        caller = fingerprints.caller() if call.caller is None else call.caller
+        if caller != fingerprints.UNKNOWN_CALLER:
+            carried = {**(carried or {}), fingerprints.CALLER: caller}
+    return codec.dumps(carried) if carried else b""
 
 
 class ClusterLink:
@@ -205,15 +217,11 @@ class ClusterLink:
     def send(self, exchange: PendingCall, args: tuple[Any, ...]) -> PendingCall:
         """Queue a call for sending. A `UsageError` is raised and also ends the call."""
         vital = exchange.name in VITAL
+        is_plain = exchange.name in frames.PLAIN_CALLS
         try:
-            body = pack(args, exchange.what)
-            carried = tracing.capture() if exchange.name.startswith(TRACED) else None
-            if exchange.changes and not exchange.name.startswith(FINGERPRINTED):
-                caller = fingerprints.caller() if exchange.caller is None else exchange.caller
-                if caller != fingerprints.UNKNOWN_CALLER:
-                    carried = {**(carried or {}), fingerprints.CALLER: caller}
-            if carried:
-                exchange.carried = codec.dumps(carried)
+            body = pack(args, exchange.what, is_plain=is_plain)
+            if not is_plain:
+                exchange.carried = _context_of(exchange)
         except QuorateError as error:
             exchange.fail(error)
             raise
@@ -464,6 +472,12 @@ class ClusterLink:
                 self._backlog.on_empty(self.loop.time())
             self._to_send.clear()
             await self._to_send.wait()
+            # Callers that one message has answered can take a few turns to make their next calls.
+            for _ in range(GATHER_TURNS_MAX if self._sent_on else 0):
+                before = self._number
+                await asyncio.sleep(0)
+                if self._number == before:
+                    break
 
     def _take_batch(self, connection: Connection) -> list[frames.Request]:
         """Return the frames of the next message. Their calls then count as sent."""
@@ -498,7 +512,7 @@ class ClusterLink:
         exchange.on_sent()
         self._sent_on[id_] = connection
         self._sent_bytes += len(body)
-        if is_old and exchange.name == "group.propose":
+        if is_old and exchange.name == frames.PROPOSE:
             body = pack((downgrade(unpack(body)[0]),), exchange.what)
         left_ms = int(1000 * min(max(0, exchange.until - now), TIMEOUT_MAX_S))
         fence = b"" if is_old else exchange.fence

@@ -4,7 +4,9 @@ Decoding creates only the classes in `RECORDS` and `core.errors`. Every non-scal
 [tag, parts...], so a user's value is never mistaken for a record.
 
 That form is written as MessagePack, which is several times faster than CBOR. A body is CBOR if it
-goes to a peer of 0.4.0, or has an error or an integer that MessagePack cannot represent.
+goes to a peer of 0.4.0, or has an error or an integer that MessagePack cannot represent. The most
+frequent bodies have only scalars and sequences. They are *plain*: they have no tags, and their
+tuples arrive as lists.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import msgspec
 
@@ -34,7 +36,7 @@ from quorate.hosts.client.frames import BODY_BYTES_MAX
 
 RECORDS: Final = {
     **dict.fromkeys(
-        ("KvRecord", "Registration", "ElectionRecord", "Claimant", "AgentRecord", "Event"),
+        ("Registration", "ElectionRecord", "Claimant", "AgentRecord", "Event"),
         "quorate.core.machine.records",
     ),
     "LockRecord": "quorate.core.machine.records",
@@ -60,23 +62,30 @@ DETAILS: Final = (
 """Error attributes that clients receive in addition to those that hosts exchange."""
 PARTS_DEPTH_MAX: Final = 12
 """Anything that is nested deeper is encoded as a plain value."""
+FEW_ITEMS: Final = 4
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 UNSUPPORTED: Final = "unsupported"
 """The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
 READ_DEPTH_MAX: Final = 32
 _COMPACT: Final = b"\xdc\0\1"
 """Starts a body in MessagePack, as the header of a list of one item. No CBOR starts like this."""
+_PLAIN: Final = b"\xdd\0\0\0\1"
+"""Starts a plain body, as the longer form of that header."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _new_kv_record = maker(KvRecord)
 
 
-def pack(value: object, what: str, *, is_compact: bool = True) -> bytes:
+def pack(value: object, what: str, *, is_compact: bool = True, is_plain: bool = False) -> bytes:
     """Encode a body. Raises `UsageError`, or `LimitExceeded` with `what` in its message."""
     try:
-        parts = _packed(value, 0, is_compact)
-        body = _COMPACT + _encode(parts) if is_compact else codec.dumps(parts)
-    except OverflowError, UnicodeError:
+        if not is_compact:
+            body = codec.dumps(_packed(value, 0, False))
+        elif is_plain:
+            body = _PLAIN + _encode(value)
+        else:
+            body = _COMPACT + _encode(_packed(value, 0, True))
+    except OverflowError, UnicodeError, TypeError:
         body = codec.dumps(_packed(value, 0, False))
     if len(body) > BODY_BYTES_MAX:
         raise LimitExceeded(
@@ -88,19 +97,36 @@ def pack(value: object, what: str, *, is_compact: bool = True) -> bytes:
 
 def as_cbor(body: bytes) -> bytes:
     """Convert the arguments of a call for a host of 0.4.0."""
+    if body.startswith(_PLAIN):
+        return pack(tuple(unpack(body)), "a call", is_compact=False)
     return codec.dumps(_decode(body)[0]) if body.startswith(_COMPACT) else body
+
+
+def _has_parts(kind: type) -> bool:
+    return kind is tuple or kind is list or RECORDS.get(kind.__name__) == kind.__module__
+
+
+def _is_value(kind: type) -> bool:
+    """Return whether instances of a class are encoded as users' values."""
+    is_own = kind in (Page, TakenBack, MarkedValue, KvRecord) or issubclass(kind, QuorateError)
+    return not (is_own or kind in _SCALARS or _has_parts(kind))
 
 
 def _packed(value: Any, depth: int, is_compact: bool) -> Any:
     kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
     if kind in _SCALARS:
         return value
-    name = kind.__name__
-    has_parts = kind is tuple or kind is list or RECORDS.get(name) == kind.__module__
-    if has_parts and depth < PARTS_DEPTH_MAX:
-        if kind is list and is_compact and {*map(type, value)} == {KvRecord}:
-            return ["KvRecords", value]  # a range then needs no Python code for each row
-        parts = [name]
+    if kind is KvRecord:  # the answer to every `get`
+        return "KvRecord", *value
+    if _has_parts(kind) and depth < PARTS_DEPTH_MAX:
+        if kind is list and len(value) > FEW_ITEMS:  # a long list needs no Python code for each
+            kinds: set[type] = {*map(type, value)}
+            if is_compact and kinds == {KvRecord}:
+                return ["KvRecords", value]
+            if all(map(_is_value, kinds)):
+                with suppress(UsageError):  # its items may still be within the limits of a value
+                    return ["value", codec.encode_value(value)]
+        parts = [kind.__name__]
         for part in value:  # most are scalars, which are not worth a call each
             parts.append(part if type(part) in _SCALARS else _packed(part, depth + 1, is_compact))
         return parts
@@ -132,6 +158,8 @@ def _packed_error(error: QuorateError, depth: int) -> list[Any]:
 def unpack(body: bytes) -> Any:
     """Decode a body that `pack` encoded. Raises `Malformed`."""
     try:
+        if body.startswith(_PLAIN):
+            return _decode(body)[0]
         return _unpacked(_decode(body)[0] if body.startswith(_COMPACT) else codec.loads(body), 0)
     except (
         *(TypeError, ValueError, LookupError, AttributeError),
@@ -145,7 +173,9 @@ def _unpacked(packed: Any, depth: int) -> Any:
         return packed
     if type(packed) is not list or depth > READ_DEPTH_MAX:
         raise ValueError("a part has no tag, or is nested too deeply")
-    kind, *parts = cast("list[Any]", packed)
+    kind, *parts = packed  # pyright: ignore[reportUnknownVariableType]
+    if kind == "KvRecord":
+        return _new_kv_record(parts)
     if kind == "value":
         return (codec.decode_marked if parts[1:] else codec.decode_value)(parts[0])
     if kind == "KvRecords":

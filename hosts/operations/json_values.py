@@ -25,6 +25,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal, InvalidOperation
+from itertools import chain
 from typing import Any, cast
 from uuid import UUID  # tidy-ok: the type only, no id is made here
 
@@ -58,15 +59,19 @@ _AS_IS = frozenset((str, int, bool, type(None), UnsetType))
 def to_json(value: Any) -> Any:
     """Convert `value`, or the fields of a struct, to a form that JSON represents."""
     if isinstance(value, Struct):
-        if _AS_IS.issuperset(map(type, structs.astuple(value))):
+        if _are_plain([value]):
             return value
         fields = structs.asdict(value).items()
         changes = {name: to_json(item) for name, item in fields if type(item) not in _AS_IS}
         return structs.replace(value, **changes)
     items: Any = value
     if type(value) is list and items and isinstance(items[0], Struct):
-        return list(map(to_json, items))
+        return items if _are_plain(items) else list(map(to_json, items))
     return items if _has_no_tags(items) else _tagged(items)
+
+
+def _are_plain(rows: list[Struct]) -> bool:
+    return _AS_IS.issuperset(map(type, chain.from_iterable(map(structs.astuple, rows))))
 
 
 def _has_no_tags(value: object) -> bool:
@@ -169,9 +174,9 @@ def parse_field(name: str, text: str) -> Any:
 def parse(text: bytes | str) -> Any:
     """Parse JSON. Raises `UsageError` if it is invalid, repeats a key or is nested too deeply."""
     try:
-        return json.loads(
-            text, object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_finite
-        )
+        if not isinstance(text, str):  # as in `json.loads`, which builds a decoder for each call
+            text = text.decode(json.detect_encoding(text), "surrogatepass")
+        return _decode(text)
     except UsageError:
         raise
     except RecursionError as error:
@@ -195,3 +200,8 @@ def _finite(text: str) -> float:
 
 def _no_constant(name: str) -> Any:
     raise UsageError(f'{name} is not JSON: write {{"$float": "{float(name)}"}}')
+
+
+_decode = json.JSONDecoder(
+    object_pairs_hook=_unique, parse_constant=_no_constant, parse_float=_finite
+).decode

@@ -13,6 +13,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Callable, Iterable, Mapping
+from functools import cache
 from typing import Any, Final
 
 from aiohttp import web
@@ -42,6 +43,7 @@ DATA_WRITES: Final = re.compile(
     re.VERBOSE,
 )
 """The operations that an application calls in its ordinary work. All others are administrative."""
+_is_data_write: Final = cache(DATA_WRITES.fullmatch)
 
 TEXT_CHARS_MAX: Final = 300
 
@@ -68,11 +70,14 @@ class AuditLog:
         """The HTTP server's logger, which gets a traceback for each malformed request."""
         self.http.addHandler(_ServerLogHandler(self.not_understood))
 
-    def order(self, request: web.Request, operation: str, who: str, end: object) -> None:
-        """Count and log a write request. `who` describes the token, and `end` the result."""
+    def count(self, operation: str) -> bool:
+        """Count a write request, and return whether to pass it to `order`."""
         self._changes += 1
-        if self._logs_data or not DATA_WRITES.fullmatch(operation):
-            audit_log.info("%s from %s, %s: %s", _what(request), address_of(request), who, end)
+        return self._logs_data or not _is_data_write(operation)
+
+    def order(self, request: web.Request, who: str, end: object) -> None:
+        """Log a write request. `who` describes the token, and `end` the result."""
+        audit_log.info("%s from %s, %s: %s", _what(request), address_of(request), who, end)
 
     def refused(self, request: web.Request, why: str) -> None:
         """Log a request that was not authorized."""

@@ -174,15 +174,13 @@ async def checked(
     request: web.Request,
     operation: Operation,
     handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
+    key: str,
 ) -> web.StreamResponse:
     """Run `handler`, unless the request's key is bound to a different request.
 
     Raises:
         QuorateError: What the handler raises, or the key could not be recorded.
     """
-    key = parsing.request_id(request)
-    if key is None or not operation.compares_requests:
-        return await handler(request)
     try:
         check_request_id(key)
     except UsageError:  # Each handler refuses or ignores an invalid key.

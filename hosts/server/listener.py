@@ -133,7 +133,7 @@ class HttpConnection(asyncio.Protocol):
 
 def visit_of(request: web.Request) -> HttpConnection | None:
     """Return the connection of a request, or None if it has closed."""
-    found: Any = request.transport and request.transport.get_protocol()
+    found: Any = (transport := request.transport) and transport.get_protocol()
     return found if isinstance(found, HttpConnection) else None
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
 from functools import lru_cache, partial
 from typing import Any
 from urllib.parse import unquote
@@ -26,7 +25,7 @@ from quorate.hosts.operations.cluster import admin_address_of
 from quorate.hosts.operations.operation import Operation
 from quorate.hosts.operations.problems import plain, problem
 from quorate.hosts.server import idempotency
-from quorate.hosts.server.audit import FIELDS, TRACE
+from quorate.hosts.server.audit import FIELDS, TRACE, AuditLog
 from quorate.hosts.server.connections import ClientConnections
 from quorate.hosts.server.listener import visit_of
 from quorate.hosts.server.parsing import (
@@ -35,6 +34,7 @@ from quorate.hosts.server.parsing import (
     HOST,
     TIMEOUT_S,
     coding,
+    request_id,
     timeout_s,
     wants_events,
 )
@@ -67,18 +67,19 @@ def _is_local(host: str) -> bool:
     return is_loopback(without_port(host))
 
 
-def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
-    """Return the middleware. `operations` is keyed by route name."""
+def guard(app: web.Application, tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
+    """Return the middleware of `app`. `operations` is keyed by route name."""
+    # A lookup through the request takes three calls.
+    client_connections, responses, trace = app[CLIENT_CONNECTIONS], app[RESPONSES], app[TRACE]
 
     @web.middleware
     async def gate(request: web.Request, handler: Handler) -> web.StreamResponse:
-        client_connections = request.app[CLIENT_CONNECTIONS]
         operation = operations.get(request.match_info.route.name or "")
         if visit := visit_of(request):  # There is none if the client has already disconnected.
             client_connections.begin(visit)
         try:
             response = (
-                _stranger(request, tokens, operation)
+                _stranger(request, tokens, operation, trace)
                 or _unclear(request)
                 or (operation and _not_heeded(request, operation))
                 or await traced(request, partial(attend, request, handler, operation))
@@ -86,11 +87,12 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
         finally:
             if visit:
                 client_connections.end(visit, known=TOKEN in request)
-            request[BODY] = b""  # An idle connection keeps its last request.
-            request[FIELDS] = {}
+            if request.body_exists:  # An idle connection keeps its last request.
+                request[BODY] = b""
+                request[FIELDS] = {}
         if client_connections.is_closing:
             response.force_close()
-        return await request.app[RESPONSES].send(request, visit, response) if visit else response
+        return await responses.send(request, visit, response) if visit else response
 
     async def attend(
         request: web.Request, handler: Handler, operation: Operation | None
@@ -101,11 +103,11 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
             end = response.status
             return response
         finally:
-            if operation and operation.is_audited:
+            if operation and operation.is_audited and trace.count(operation.name):
                 who = "without a token" if tokens.is_open else f"with {request[TOKEN]}"
                 if len(tokens.accepted) == 1 and not request[TOKEN].name:
                     who = "with the token"
-                request.app[TRACE].order(request, operation.name, who, end)
+                trace.order(request, who, end)
 
     async def answer(
         request: web.Request, handler: Handler, operation: Operation | None
@@ -113,20 +115,24 @@ def guard(tokens: Tokens, operations: Mapping[str, Operation]) -> Any:
         try:
             if operation is None:
                 return await handler(request)
-            serve = partial(idempotency.checked, request, operation, handler)
+            serve = partial(handler, request)
+            if operation.compares_requests and (key := request_id(request)) is not None:
+                serve = partial(idempotency.checked, request, operation, handler, key)
             seconds = request[TIMEOUT_S] = timeout_s(request, operation)
             if operation.stream or (operation.events and wants_events(request)):
                 with tokens.streaming(request[TOKEN], partial(_disconnect, request)):
                     return await serve()
             async with asyncio.timeout(seconds + GRACE_S):
                 if request.method in SAFE:
-                    return await request.app[RESPONSES].admit(serve, seconds)
-                with _counted(request, operation):
+                    return await responses.admit(serve, seconds)
+                path = request.match_info
+                target = path.get("name") or path.get("store") or request.query.get("namespace")
+                with client_connections.writing(operation.name, target):
                     return await serve()
         except web.HTTPException as error:
             return _http_problem(error)
         except QuorateError as error:
-            return refuse(problem(error, _leader_hint(request.app[HOST], error)))
+            return refuse(problem(error, _leader_hint(app[HOST], error)))
         except TimeoutError:
             return refuse(problem(_late(request)))
         except Exception:
@@ -144,18 +150,10 @@ def _disconnect(request: web.Request) -> None:
         request.transport.abort()
 
 
-def _counted(request: web.Request, operation: Operation) -> AbstractContextManager[None]:
-    """Return the context of a write, which may refuse it with `Overloaded`."""
-    path = request.match_info
-    target = path.get("name") or path.get("store") or request.query.get("namespace")
-    return request.app[CLIENT_CONNECTIONS].writing(operation.name, target)
-
-
 def _stranger(
-    request: web.Request, tokens: Tokens, operation: Operation | None
+    request: web.Request, tokens: Tokens, operation: Operation | None, trace: AuditLog
 ) -> web.Response | None:
     """Check the origin, and the caller's token and role. Return a refusal, or None on success."""
-    trace = request.app[TRACE]
     origin = request.headers.get("Origin")
     if origin is not None and origin.partition("://")[2] != request.host:
         trace.refused(request, f"a page of {origin!r:.100}")

@@ -11,6 +11,7 @@ from aiohttp.typedefs import Handler
 
 from quorate.core.errors import UsageError
 from quorate.core.values.value_checks import JSON_TYPES
+from quorate.hosts.node.host import Host
 from quorate.hosts.operations.call import Call
 from quorate.hosts.operations.fields import RAW, Field, plain
 from quorate.hosts.operations.json_values import from_json, parse, parse_field, to_json
@@ -33,17 +34,19 @@ def pattern_of(operation: Operation) -> str:
     return PARAMETER.sub(lambda found: f"{{{found[1]}:{SEGMENTS[found[2]]}}}", operation.path)
 
 
-def handler_of(operation: Operation) -> Handler:
+def handler_of(host: Host, operation: Operation) -> Handler:
     """Return the aiohttp handler of an operation."""
     own = resolve_name(f"{__package__}.{operation.http}") if operation.http else None
-    return partial(_serve, operation, own)
+    return partial(_serve, host, operation, own)
 
 
-async def _serve(operation: Operation, own: Any, http: web.Request) -> web.StreamResponse:
+async def _serve(
+    host: Host, operation: Operation, own: Any, http: web.Request
+) -> web.StreamResponse:
     request = await _request(operation, http)
     call = Call(
-        http.app[parsing.HOST],
-        http[TOKEN].role if TOKEN in http else "read",
+        host,
+        "read" if operation.open and TOKEN not in http else http[TOKEN].role,
         http[parsing.TIMEOUT_S],
         parsing.request_id(http),
         lambda: http.transport is not None,

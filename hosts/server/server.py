@@ -67,7 +67,7 @@ def application(
 ) -> web.Application:
     """Build the application with all routes and the middleware, without opening a socket."""
     named = {operation.identifier: operation for operation in OPERATIONS}
-    app = web.Application(middlewares=[guard(tokens, named)])
+    app = web.Application()
     app.on_response_prepare.append(name_server)
     app[parsing.HOST] = host
     app[RESPONSES] = ResponseBudget()
@@ -86,8 +86,9 @@ def application(
     app[streams.WATCHES] = set()
     app[endpoint.CLIENTS] = {}
     app[endpoint.HEARTBEATS] = Heartbeats(host)
+    app.middlewares.append(guard(app, tokens, named))
     for operation in OPERATIONS:
-        handler, pattern = handler_of(operation), pattern_of(operation)
+        handler, pattern = handler_of(host, operation), pattern_of(operation)
         route = app.router.add_route(operation.method, pattern, handler, name=operation.identifier)
         if operation.method == "GET":
             cast("web.Resource", route.resource).add_route("HEAD", handler)

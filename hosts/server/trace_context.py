@@ -13,19 +13,22 @@ from aiohttp import web
 
 from quorate.core.telemetry import tracing
 
+Handle = Callable[[], Awaitable[web.StreamResponse]]
 NAMED: web.RequestKey[dict[str, str]] = web.RequestKey("trace_headers")
 WITHOUT_SPAN: Final = ("", "/livez", "/readyz", "/metrics", "/v1/client")
 
 
-async def traced(
-    request: web.Request, handle: Callable[[], Awaitable[web.StreamResponse]]
-) -> web.StreamResponse:
+def traced(request: web.Request, handle: Handle) -> Awaitable[web.StreamResponse]:
     """Handle an admitted request within its trace context."""
     headers = request.headers
     is_given = "traceparent" in headers or tracing.ID_HEADER in headers
     carried = tracing.from_headers(headers) if is_given else None
     if carried is None and not tracing.in_use():
-        return await handle()
+        return handle()
+    return _in_span(request, handle, carried)
+
+
+async def _in_span(request: web.Request, handle: Handle, carried: object) -> web.StreamResponse:
     resource = request.match_info.route.resource
     route = "" if resource is None else resource.canonical
     name = "" if route in WITHOUT_SPAN else f"{request.method} {route}"

@@ -7,11 +7,13 @@ annotations.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cache
 from inspect import signature
-from typing import Any, Final, NamedTuple, get_type_hints
+from typing import Any, Final, NamedTuple, Protocol, get_type_hints
 
+from quorate.core.errors import OutcomeUnknown, QuorateError
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.transport import TIMEOUT_MAX_S
 from quorate.core.values import typed
@@ -20,44 +22,69 @@ from quorate.hosts.node.health.client_registry import ConnectedClient
 from quorate.hosts.node.host import Host
 from quorate.hosts.settings.roles import Role
 
-_FITTING: Final[dict[object, type]] = {str: str, int: int, bytes: bytes, tuple[Any, ...]: tuple}
+log = logging.getLogger("quorate.admin")
+
+_FITTING: Final[dict[object, type]] = {str: str, int: int, bytes: bytes, list[Any]: list}
+
+
+class Replies(Protocol):
+    """The part of `CallHandler` that a call uses."""
+
+    host: Host
+    role: Role
+    client: ConnectedClient
+    now: Callable[[], float]
+
+    def send(self, kind: int, request: frames.Request, value: object) -> int: ...
+    def end(self, call: Call, kind: int, value: object) -> None: ...
 
 
 class Call:
-    """One client call. `send(kind, request, value)` queues a frame and returns its body size."""
+    """One client call. It is also a `Waiter`, so that the group can answer it without a task."""
 
     target: Sequence[str] = ()
     """The fields that identify what a write changes, for the audit log."""
     is_cancelled = False
     """Whether the client has cancelled the call, as opposed to losing its connection."""
+    task: asyncio.Task[None] | None = None
+    withdraw: Callable[[], object] | None = None
+    """For a call without a task, takes it back from the group."""
+    query: Callable[[], object] | None = None
+    """For a read without a task, gives the answer once the read point is reached."""
     _window_bytes = 0
     _room: asyncio.Event | None = None
 
-    def __init__(
-        self,
-        host: Host,
-        role: Role,
-        request: frames.Request,
-        send: Callable[[int, frames.Request, object], int],
-        client: ConnectedClient,
-    ) -> None:
-        self.client = client
-        self.host = host
-        self.role: Role = role
+    def __init__(self, replies: Replies, request: frames.Request, changes: bool) -> None:
+        self._replies = replies
+        self.host = replies.host
+        self.role: Role = replies.role
+        self.client = replies.client
         self.request = request
-        self._now = host.runtime.group.clock.monotonic
-        self._until = self._now() + min(request.amount / 1000, TIMEOUT_MAX_S)
-        self._send = send
-
-    @property
-    def size_bytes(self) -> int:
-        """The size of the encoded arguments."""
-        return len(self.request.body)
+        self.changes = changes
+        self.is_over = False
+        self._until = replies.now() + min(request.amount / 1000, TIMEOUT_MAX_S)
 
     @property
     def left_s(self) -> float:
         """The seconds left until the call's deadline."""
-        return max(0.001, self._until - self._now())
+        return max(0.001, self._until - self._replies.now())
+
+    def done(self) -> bool:
+        return self.is_over
+
+    def set_result(self, result: object) -> None:
+        try:
+            self._replies.end(self, frames.ANSWER, self.query() if self.query else result)
+        except Exception as error:
+            self.set_exception(error)
+
+    def set_exception(self, error: Exception) -> None:
+        if not isinstance(error, QuorateError):
+            name = self.request.name
+            log.error("the client call %s failed", name, exc_info=error)
+            text = f"{name}: an unexpected error on host {self.host.id!r}; see its log"
+            error = (OutcomeUnknown if self.changes else QuorateError)(text)
+        self._replies.end(self, frames.ERROR, error)
 
     def change(self, request_id: str | None) -> WriteKeywords:
         """Return the options for one attempt of a write. The client does the retries."""
@@ -66,7 +93,8 @@ class Call:
 
     async def put(self, piece: object) -> None:
         """Send a stream item, and wait until the client's flow control window has room."""
-        self._window_bytes += self._send(frames.PIECE, self.request, piece) + frames.PIECE_BYTES
+        size_bytes = self._replies.send(frames.PIECE, self.request, piece)
+        self._window_bytes += size_bytes + frames.PIECE_BYTES
         while self._window_bytes >= frames.WINDOW_BYTES:
             self._room = asyncio.Event()
             await self._room.wait()
@@ -78,9 +106,12 @@ class Call:
 
 
 class DispatchEntry(NamedTuple):
-    """A dispatch table entry, invoked as `function(call, *arguments)`."""
+    """A dispatch table entry, invoked as `function(call, *arguments)`.
 
-    function: Callable[..., Awaitable[Any]]
+    The function returns a coroutine, or None if it has made the call a waiter of the group.
+    """
+
+    function: Callable[..., Awaitable[Any] | None]
     changes: bool = False
     role: Role = "admin"
 
@@ -88,7 +119,7 @@ class DispatchEntry(NamedTuple):
 def checked(function: Callable[..., Any], args: Any, what: str) -> Sequence[Any]:
     """Check `args` against the function's parameters after the first. Raises `WrongType`."""
     shape, classes = _shape(function)
-    if args.__class__ is tuple and tuple(map(type, args)) == classes:
+    if args.__class__ in (list, tuple) and tuple(map(type, args)) == classes:
         return args
     return typed.read(args, shape, f"the arguments of {what}")
 

@@ -7,9 +7,8 @@ All state for a client is bounded, and is released when its connection closes.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext, suppress
 from typing import Any, Final
 
@@ -25,7 +24,7 @@ from quorate.core.errors import (
 from quorate.core.group import fingerprints
 from quorate.core.group.signals import Signal
 from quorate.core.system.fence import LOST, Fence, Grant, current_fence
-from quorate.core.system.tasks import cancel_and_wait, start_task
+from quorate.core.system.tasks import resolve
 from quorate.core.telemetry import tracing
 from quorate.core.values import codec
 from quorate.core.values.codec import Malformed
@@ -39,9 +38,7 @@ from quorate.hosts.node.membership.client_redirect import admin_address
 from quorate.hosts.server.rpc.call import Call, checked
 from quorate.hosts.server.rpc.dispatch import dispatch_table
 from quorate.hosts.server.rpc.group import pulse_answer
-from quorate.hosts.settings.roles import Role, demand
-
-log = logging.getLogger("quorate.admin")
+from quorate.hosts.settings.roles import ROLES, Role, demand
 
 CALLS: Final = dispatch_table()
 SPARE_RATIO: Final = 1.1
@@ -65,32 +62,34 @@ ENDS: Final = {frames.ANSWER: "answered", frames.DROPPED: "no answer was given"}
 
 
 class CallHandler:
-    """Serves one client. `on_order(name, result)` is called after each write or forbidden call."""
+    """Serves one client. Each write or forbidden call ends with `on_order(name, target, end)`."""
 
     def __init__(
         self,
         host: Host,
         role: Role,
-        on_order: Callable[[str, str], None],
+        on_order: Callable[[str, Sequence[str], str], None],
         protocol: str = frames.PROTOCOL,
     ) -> None:
         self._protocol = protocol
+        self._is_compact = protocol == frames.PROTOCOL
+        self._group = host.runtime.group
         self._loop = asyncio.get_running_loop()
-        self._host = host
-        self._role: Role = role
+        self.host = host
+        self.role: Role = role
         self._on_order = on_order
         self.client = ConnectedClient(host.runtime.group.clock.monotonic, role)
-        self._open: dict[int, tuple[Call, asyncio.Task[Any]]] = {}
+        self._open: dict[int, Call] = {}
         self._unsent: deque[frames.Reply] = deque()
         self._urgent: deque[frames.Reply] = deque()
         """Refusals, which do not wait behind the backlog that they report."""
         self._deferred: deque[tuple[float, frames.Request, frames.Reply]] = deque()
         """(until when it waits, its call, the frame) of each answer that waits for room."""
-        self._frame_queued = asyncio.Event()
+        self._frame_queued: asyncio.Future[None] | None = None
         self._frame_taken = Signal(host.runtime.group.own_loop.create_future)
         self._backlog = ReplyBacklog(host.runtime.agents.parts.envelopes.links)
-        self._now = host.runtime.group.clock.monotonic
-        self._sending_since, self._sending_bytes = self._now(), 0
+        self.now = host.runtime.group.clock.monotonic
+        self._sending_since, self._sending_bytes = self.now(), 0
         self._open_bytes = self._unsent_bytes = self._deferred_bytes = 0
         self._route: list[Any] = []
         self._addresses: list[bytes] | None = None
@@ -101,7 +100,7 @@ class CallHandler:
         Raises `Malformed` or `Overloaded` if the connection must be closed.
         """
         requests = frames.read_requests(data, self._protocol)
-        self.client.heard_at = self._now()
+        self.client.heard_at = self.now()
         if self._unsent_bytes > 2 * UNSENT_BYTES_MAX:
             raise Overloaded("the client does not read its responses")
         for request in requests:
@@ -111,27 +110,28 @@ class CallHandler:
                     raise Malformed(f"call {request.id} is open already")
                 self._begin(request)
             elif open_call is not None and request.kind == frames.READ:
-                open_call[0].on_read(request.amount)
+                open_call.on_read(request.amount)
             elif open_call is not None:
-                self._cancel(*open_call)
-                open_call[0].is_cancelled = True
+                open_call.is_cancelled = True
+                self._cancel(open_call)
         return len(requests)
 
-    def _cancel(self, call: Call, task: asyncio.Task[Any]) -> asyncio.Task[Any]:
-        if not call.is_cancelled:  # a task that has not begun will not run, so it cannot end it
-            task.add_done_callback(lambda _: self._end(call, frames.DROPPED, None))
-        task.cancel()
-        return task
+    def _cancel(self, call: Call) -> None:
+        if call.task is not None:
+            call.task.cancel()
+        elif call.withdraw is not None:
+            call.withdraw()
+            self.end(call, frames.DROPPED, None)
 
     async def next_message(self) -> bytes:
         """Wait for the next message to send. Call it as soon as the previous one was sent."""
         is_last = not self._unsent_bytes
-        self._backlog.on_sent(
-            self._sending_since, self._now(), self._sending_bytes, is_last=is_last
-        )
+        self._backlog.on_sent(self._sending_since, self.now(), self._sending_bytes, is_last=is_last)
         while not self._unsent_bytes:
-            self._frame_queued.clear()
-            await self._frame_queued.wait()
+            self._frame_queued = self._loop.create_future()
+            await self._frame_queued
+            if self._open:  # the entry that answered a proposal may have woken the tasks of others
+                await asyncio.sleep(0)
         batch: list[frames.Reply] = []
         size_bytes, frames_max = 0, frames.batch_frames_max(self._protocol)
         for queue in (self._urgent, self._unsent):
@@ -139,33 +139,34 @@ class CallHandler:
                 batch.append(reply := queue.popleft())
                 size_bytes += len(reply.body) + FRAME_BYTES
         self._frame_taken.notify()
-        self._sending_since, self._sending_bytes = self._now(), size_bytes
+        self._sending_since, self._sending_bytes = self.now(), size_bytes
         self._unsent_bytes -= size_bytes
         while self._deferred and self._unsent_bytes <= UNSENT_BYTES_MAX:
             until, request, answer = self._deferred.popleft()
             self._deferred_bytes -= len(answer.body)
-            if self._now() < until:
+            if self.now() < until:
                 self._queue(answer)
             else:
-                self._send(frames.DROPPED, request, None)
+                self.send(frames.DROPPED, request, None)
         return frames.write(batch, self._protocol)
 
     def announce(self, route: list[Any]) -> None:
         """Tell the client this host's release and calls. For `route`, see `frames.route_of`."""
         self._route = route
         about = {"release": VERSION, "calls": sorted(CALLS), "calls_max": frames.CALLS_MAX}
-        self._send(frames.ABOUT, NOTICE, {**about, "commands": COMMAND_VERSION})
+        self.send(frames.ABOUT, NOTICE, {**about, "commands": COMMAND_VERSION})
 
     async def send_away(self, grace_s: float) -> None:
         """Tell the client to use another host, and return when the connection may be closed.
 
         The client disconnects by itself once it has its responses.
         """
-        self._tell_addresses(other_addresses(self._host))
-        self._send(frames.LEAVING, NOTICE, float(grace_s))
+        self._tell_addresses(other_addresses(self.host))
+        self.send(frames.LEAVING, NOTICE, float(grace_s))
         await asyncio.sleep(LEAVE_S)
-        if changing := [task for call, task in self._open.values() if _changes(call.request)]:
-            await asyncio.wait(changing)
+        for call in [call for call in self._open.values() if call.changes]:
+            while not call.is_over:
+                await self._frame_taken.wait()
         while self._unsent_bytes:
             await self._frame_taken.wait()
 
@@ -179,98 +180,95 @@ class CallHandler:
         """Send the admin addresses of the other members, if they have changed."""
         if addresses != self._addresses:
             self._addresses = addresses
-            self._send(
-                frames.HOSTS, NOTICE, (self._route, list(map(codec.decode_value, addresses)))
-            )
+            self.send(frames.HOSTS, NOTICE, (self._route, list(map(codec.decode_value, addresses))))
 
     def _begin(self, request: frames.Request) -> None:
         if request.name == "pulse":
-            self._tell_addresses(other_addresses(self._host))
-        if request.name == "pulse" and request.body in PLAIN_PULSES:
-            with suppress(QuorateError):  # the general path reports the error
-                self._host.check()
-                self._send(frames.ANSWER, request, pulse_answer(self._host, 0))
-                return
+            self._tell_addresses(other_addresses(self.host))
+            if request.body in PLAIN_PULSES:
+                with suppress(QuorateError):  # the general path reports the error
+                    self.host.check()
+                    self.send(frames.ANSWER, request, pulse_answer(self.host, 0))
+                    return
         if (
             len(self._open) >= frames.CALLS_MAX * SPARE_RATIO
             or self._open_bytes + len(request.body) > frames.CALLS_BYTES_MAX * SPARE_RATIO
         ):
-            self._send(
-                frames.ERROR,
-                request,
-                Overloaded(
-                    "too many calls of this client are open", retry_after=FULL_RETRY_AFTER_S
-                ),
-            )
+            text = "too many calls of this client are open"
+            self.send(frames.ERROR, request, Overloaded(text, retry_after=FULL_RETRY_AFTER_S))
             return
         waiting_bytes = self._unsent_bytes + self._deferred_bytes
-        if refusal := self._backlog.admit(request, waiting_bytes, self._now()):
-            self._send(frames.ERROR, request, refusal, is_urgent=True)
+        if refusal := self._backlog.admit(request, waiting_bytes, self.now()):
+            self.send(frames.ERROR, request, refusal, is_urgent=True)
             return
-        call = Call(self._host, self._role, request, self._send, self.client)
-        self.client.calls_total += 1
-        task = start_task(self._loop, self._serve(call), name=f"client: {request.name}")
-        self._open[request.id] = call, task
+        call = self._open[request.id] = Call(self, request, _changes(request))
         self._open_bytes += len(request.body)
-
-    async def _serve(self, call: Call) -> None:
-        request = call.request
+        self.client.calls_total += 1
         try:
             function = self._authorize(request)
             carried = codec.loads(request.carried) if request.carried else None
-            fingerprints.act_for(carried)
-            with tracing.resumed(carried, "") if carried or tracing.in_use() else UNTRACED:
-                args = checked(function, unpack(request.body), request.name)
-                result = await function(call, *args)
-        except asyncio.CancelledError:
-            self._end(call, frames.DROPPED, None)
-            raise
-        except QuorateError as error:
-            self._end(call, frames.ERROR, error)
-        except Exception:
-            log.exception("the client call %s failed", request.name)
-            text = f"{request.name}: an unexpected error on host {self._host.id!r}; see its log"
-            failure = (OutcomeUnknown if _changes(request) else QuorateError)(text)
-            self._end(call, frames.ERROR, failure)
-        else:
-            self._end(call, frames.ANSWER, result)
+            work = function(call, *checked(function, unpack(request.body), request.name))
+        except Exception as error:
+            call.set_exception(error)
+            return
+        if work is not None:
+            # It starts now, or a later call without a task would overtake it. The program's task
+            # factory might ignore that.
+            serving, name = self._serve(call, work, carried), f"client: {request.name}"
+            call.task = asyncio.Task(serving, loop=self._loop, name=name, eager_start=True)
 
-    def _authorize(self, request: frames.Request) -> Callable[..., Awaitable[Any]]:
-        """Return the function that serves a call, and put the call's fence into the context."""
-        host, name = self._host, request.name
+    def _authorize(self, request: frames.Request) -> Callable[..., Awaitable[Any] | None]:
+        """Return the function that serves a call, or raise the error that refuses it."""
+        host, name = self.host, request.name
         if name not in CALLS:
             raise Unsupported(f"host {host.id!r} knows no call {name!r}: is its release older?")
         host.check()
         function, changes, role = CALLS[name]
-        if role != self._role:
-            demand(role, self._role, f"a change ({name})")
-        if changes and host.runtime.group.is_removed():  # Fail fast, so that the client fails over.
+        if ROLES.index(self.role) < ROLES.index(role):
+            demand(role, self.role, f"a change ({name})")
+        if changes and self._group.is_removed():  # Fail fast, so that the client fails over.
             raise RemovedFromCluster(
                 f"{name}: host {host.id!r} is no longer a member of the cluster"
             )
-        if request.fence:
-            grant = Grant(request.fence, "the client's lock", host.runtime.group)
-            if request.fence == LOST:
-                grant.lose("the client has reported that")
-            current_fence.set(Fence((grant,), pinned=(grant,)))
         return function
 
-    def _end(self, call: Call, kind: int, value: object) -> None:
+    async def _serve(self, call: Call, work: Awaitable[Any], carried: Any) -> None:
+        """Run a call in the context of its caller: the fence, the attempt and the trace."""
+        current_fence.set(None)
+        if claims := call.request.fence:
+            grant = Grant(claims, "the client's lock", self._group)
+            if claims == LOST:
+                grant.lose("the client has reported that")
+            current_fence.set(Fence((grant,), pinned=(grant,)))
+        fingerprints.act_for(carried)
+        try:
+            with tracing.resumed(carried, "") if carried or tracing.in_use() else UNTRACED:
+                result = await work
+        except asyncio.CancelledError:
+            self.end(call, frames.DROPPED, None)
+            raise
+        except Exception as error:
+            call.set_exception(error)
+        else:
+            self.end(call, frames.ANSWER, result)
+
+    def end(self, call: Call, kind: int, value: object) -> None:
         """Send the final frame of a call, unless it has had one."""
-        request = call.request
-        if self._open.get(request.id, (None,))[0] is not call:
+        if call.is_over:
             return
+        request = call.request
+        call.is_over = True
+        call.withdraw = None  # it refers to the call, and a cycle would wait for the collector
         del self._open[request.id]
         self._open_bytes -= len(request.body)
         try:
-            self._send(kind, request, value)
+            self.send(kind, request, value)
         except QuorateError as unsent:
-            self._send(frames.ERROR, request, unsent, always=True)
-        if _changes(request) or isinstance(value, Forbidden):
-            end = ENDS.get(kind) or type(value).__name__
-            self._on_order(" ".join((request.name, *call.target)), end)
+            self.send(frames.ERROR, request, unsent, always=True)
+        if call.changes or isinstance(value, Forbidden):
+            self._on_order(request.name, call.target, ENDS.get(kind) or type(value).__name__)
 
-    def _send(
+    def send(
         self,
         kind: int,
         request: frames.Request,
@@ -281,8 +279,9 @@ class CallHandler:
     ) -> int:
         """Queue a frame and return its body size, or raise the error to send instead."""
         try:
-            is_compact = self._protocol == frames.PROTOCOL
-            body = pack(value, f"the answer to {request.name}", is_compact=is_compact)
+            is_plain = kind == frames.ANSWER and request.name == frames.PROPOSE
+            what = f"the answer to {request.name}"
+            body = pack(value, what, is_compact=self._is_compact, is_plain=is_plain)
             waits = self._unsent_bytes > UNSENT_BYTES_MAX and len(body) > SHORT_BYTES and not always
             may_wait = waits and kind != frames.PIECE and _changes(request)
             if waits and not (may_wait and self._deferred_bytes < DEFERRED_BYTES_MAX):
@@ -295,12 +294,12 @@ class CallHandler:
             if _changes(request):
                 raise OutcomeUnknown(f"the answer was not sent: {error}") from error
             raise
-        machine = self._host.runtime.group.machine
+        machine = self._group.machine
         reply = frames.Reply(kind, request.id, machine.revision, machine.applied_index, body)
         if kind == frames.ANSWER and len(body) > SHORT_BYTES:
             self._backlog.on_large_reply(request.name, len(body))
         if waits:
-            self._deferred.append((self._now() + request.amount / 1000, request, reply))
+            self._deferred.append((self.now() + request.amount / 1000, request, reply))
             self._deferred_bytes += len(body)
         else:
             self._queue(reply, is_urgent=is_urgent)
@@ -308,13 +307,16 @@ class CallHandler:
 
     def _queue(self, reply: frames.Reply, *, is_urgent: bool = False) -> None:
         if not self._unsent_bytes:
-            self._frame_queued.set()
+            resolve(self._frame_queued)
         self._unsent_bytes += len(reply.body) + FRAME_BYTES
         (self._urgent if is_urgent else self._unsent).append(reply)
 
     async def close(self) -> None:
         """Cancel the open calls of a client that has disconnected."""
-        await cancel_and_wait([self._cancel(*open_call) for open_call in self._open.values()])
+        calls = list(self._open.values())
+        for call in calls:
+            self._cancel(call)
+        await asyncio.gather(*(call.task for call in calls if call.task), return_exceptions=True)
 
 
 def other_addresses(host: Host) -> list[bytes]:

@@ -8,7 +8,7 @@ released. A client of a release before `PREVIOUS_RELEASE` is refused.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final, cast
 from urllib.parse import unquote
@@ -55,7 +55,6 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
     ws = web.WebSocketResponse(
         protocols=frames.PROTOCOLS,
         max_msg_size=frames.MESSAGE_BYTES_MAX,
-        receive_timeout=SILENT_S,
         compress=False,
     )
     if (protocol := ws.can_prepare(request).protocol) is None:
@@ -71,34 +70,30 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
 
     with_token = f" with {request[TOKEN]}" if request[TOKEN].secret else ""
 
-    def on_order(name: str, end: str) -> None:
+    def on_order(name: str, target: Sequence[str], end: str) -> None:
         if end == Forbidden.__name__:
-            trace.refused(request, f"a client's {name}{with_token}")
-        else:
-            trace.order(request, name.partition(" ")[0], f"a client's {name}{with_token}", end)
+            trace.refused(request, " ".join(("a client's", name, *target)) + with_token)
+        elif trace.count(name):
+            trace.order(request, " ".join(("a client's", name, *target)) + with_token, end)
 
     call.host.check()
     request_handler = CallHandler(call.host, call.role, on_order, protocol)
     task = cast("asyncio.Task[Any]", asyncio.current_task())
-    sender = start_task(
-        asyncio.get_running_loop(), _send_frames(ws, request_handler), name="client writer"
-    )
-    helpers = [sender]
+    loop = asyncio.get_running_loop()
+    sender = start_task(loop, _send_frames(ws, request_handler), name="client writer")
+    helpers = [sender, start_task(loop, _drop_when_silent(request, request_handler))]
+    leaving: list[asyncio.Task[None]] = []
 
     def redirect(grace_s: float) -> None:
-        if len(helpers) == 1:
-            helpers.append(
-                start_task(
-                    asyncio.get_running_loop(), _send_away(request, request_handler, grace_s)
-                )
-            )
+        if not leaving:
+            leaving.append(start_task(loop, _send_away(request, request_handler, grace_s)))
 
     task.set_name(OF_A_CLIENT)
     streams.add(task)
     request.app[CLIENTS][task] = redirect
     is_open = False
     try:
-        with suppress(OSError):  # Includes the receive timeout.
+        with suppress(OSError):
             await ws.prepare(request)
             is_open = True
             if request.transport is not None:  # replies then wait where they can be measured
@@ -120,7 +115,7 @@ async def serve(request: web.Request, call: Call, _: Empty) -> web.StreamRespons
         call.host.survey.clients.on_disconnected(request_handler.client)
         del request.app[CLIENTS][task]
         request.app[HEARTBEATS].discard(request_handler)
-        for helper in helpers:
+        for helper in helpers + leaving:
             helper.cancel()
         if request.transport is not None:
             request.transport.abort()  # close() would wait for a client that does not read.
@@ -168,6 +163,16 @@ async def _send_away(request: web.Request, request_handler: CallHandler, grace_s
     await request_handler.send_away(grace_s)
     if request.transport is not None:
         request.transport.close()  # Sends the buffered data first.
+
+
+async def _drop_when_silent(request: web.Request, request_handler: CallHandler) -> None:
+    """Stands in for aiohttp's receive timeout, which sets a timer for each message."""
+    left_s = SILENT_S
+    while left_s > 0:
+        await asyncio.sleep(left_s)
+        left_s = request_handler.client.heard_at + SILENT_S - request_handler.now()
+    if request.transport is not None:
+        request.transport.abort()
 
 
 async def _receive_frames(ws: web.WebSocketResponse, request_handler: CallHandler) -> None:

@@ -7,8 +7,9 @@ because hosts trust the rows that quorate keeps there.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from quorate.core.calls.pagination import ALL_ROWS, check_limit
@@ -66,16 +67,16 @@ def _check_namespace(name: str | None) -> None:
 def _check_allowed(call: Call, command: Sequence[Any]) -> None:
     """Raise `UsageError` or `Forbidden` if the client may not propose this validated command."""
     op = command[0]
-    if op in (ops.ONCE, ops.WITH_UPLOADS):
+    if op in ops.OF_KEYS:
+        if command[1] and not _names_an_owner(command):
+            _check_namespace(command[1])
+    elif op in (ops.ONCE, ops.WITH_UPLOADS):
         _check_allowed(call, command[-1])
     elif op == ops.TXN:
         for compare in command[1]:
             _check_namespace(compare[0])
         for inner in (*command[2], *command[3]):
             _check_allowed(call, inner)
-    elif op in ops.OF_KEYS:
-        if not _names_an_owner(command):
-            _check_namespace(command[1])
     elif op in (ops.LEASE_GRANT, ops.LEASE_REVOKE):
         check_leases(call.role, call.host, [command[2 if op == ops.LEASE_GRANT else 1]])
     elif op in (ops.LOCK_ACQUIRE, ops.LOCK_RELEASE):
@@ -93,15 +94,25 @@ def _names_an_owner(command: Sequence[Any]) -> bool:
     return key == f"{owner_leases.PREFIX}{lease}" and type(codec.decode_value(value)) is str
 
 
-async def propose(call: Call, command: tuple[Any, ...]) -> Any:
+def propose(call: Call, arguments: list[Any]) -> Awaitable[Any] | None:
+    command = tuple(arguments)
     if not command or type(command[0]) is not int:
         raise UsageError("a command must begin with its operation number")
     commands.validate(command)
     _check_allowed(call, command)
+    if call.request.fence or commands.has_ttl(command):
+        return _propose_in_task(call, command)
+    submitter = call.host.runtime.group.submitter
+    pending = submitter.submit_nowait(command, len(call.request.body), call.left_s, b"", call)
+    call.withdraw = partial(submitter.abandon, pending)
+    return None
+
+
+async def _propose_in_task(call: Call, command: commands.Command) -> Any:
     group = call.host.runtime.group
     if commands.has_ttl(command):
         command = commands.start_ttls(command, await group.read_time_ms(call.left_s))
-    return await group.propose(command, call.size_bytes, call.left_s)
+    return await group.propose(command, len(call.request.body), call.left_s)
 
 
 async def forget(call: Call, records: list[Any]) -> None:
@@ -115,17 +126,22 @@ async def read_time(call: Call) -> int:
     return await call.host.runtime.group.read_time_ms(call.left_s)
 
 
-async def read(call: Call, level: str, name: str, raw_args: tuple[Any, ...]) -> Any:
+def read(call: Call, level: str, name: str, raw_args: list[Any]) -> Awaitable[Any] | None:
     if name not in READS:
         raise Unsupported(f"a client cannot read {name!r:.60}")
     query, namespace_at = READS[name]
     args = checked(query, raw_args, name)
-    if namespace_at is not None:
+    if namespace_at is not None and args[namespace_at] != "":
         _check_namespace(args[namespace_at])
     for limit in args:
         if type(limit) is int and limit != ALL_ROWS:
             check_limit(limit, RANGE_KEYS_MAX)
-    return query(await call.host.runtime.group.read_point(level, call.left_s), *args)
+    group = call.host.runtime.group
+    if level != "linearizable" or group.lacks_state:
+        return group.read(level, call.left_s, query, *args)
+    call.query = partial(query, group.machine, *args)
+    call.withdraw = partial(group.reads.leave, group.reads.enter(call.left_s, call))
+    return None
 
 
 async def ready(call: Call) -> None:

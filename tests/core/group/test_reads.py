@@ -27,16 +27,16 @@ async def test_a_read_never_joins_a_round_that_started_before_it(
     injected: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Injected bug: a read is served by a round that has already started."""
-    honest = Reads._enter
+    honest = Reads.enter
 
-    def join(reads: Reads, timeout_s: float) -> Read:
-        read = honest(reads, timeout_s)
+    def join(reads: Reads, timeout_s: float, waiter) -> Read:
+        read = honest(reads, timeout_s, waiter)
         for round_ in reads._rounds:
             round_.members[read] = None
         return read
 
     if injected:
-        monkeypatch.setattr(Reads, "_enter", join)
+        monkeypatch.setattr(Reads, "enter", join)
 
     bench = Bench()
     bench.driver.reads_script.append(("answer_later", 0.2))

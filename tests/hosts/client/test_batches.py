@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import UTC, datetime
+from functools import reduce
 
 import pytest
 from hypothesis import given, settings
@@ -11,6 +12,7 @@ import quorate
 from quorate.core.machine import commands
 from quorate.core.machine.records import KvRecord
 from quorate.core.values import codec
+from quorate.core.values.value_checks import VALUE_DEPTH_MAX
 from quorate.hosts.client import frames
 from quorate.hosts.client.values import as_cbor, pack, unpack
 from quorate.hosts.server.rpc.connection import CallHandler
@@ -33,6 +35,24 @@ def test_both_encodings_of_a_body_give_the_same_value(value):
 @pytest.mark.parametrize("args", [(), ("k", [1, (b"v", {"a": 1.5})]), (1 << 64,), (-(1 << 63),)])
 def test_a_host_of_the_previous_release_gets_cbor(args):
     assert as_cbor(pack(args, "")) == pack(args, "", is_compact=False)
+
+
+@pytest.mark.parametrize("is_compact", [True, False])
+def test_a_long_list_of_values_is_encoded_in_one_piece(is_compact):
+    rows = [{"number": number} for number in range(100)]
+    body = pack(rows, "", is_compact=is_compact)
+    assert codec.encode_value(rows) in body
+    assert unpack(body) == rows
+    deepest = reduce(lambda inner, _: {"a": inner}, range(VALUE_DEPTH_MAX), 1)
+    for mixed in ([*rows, (1, 2)], [*rows, deepest]):
+        assert unpack(pack(mixed, "", is_compact=is_compact)) == mixed
+
+
+@pytest.mark.parametrize("number", [7, 1 << 64])
+def test_a_plain_body_reaches_a_host_of_either_release(number):
+    body = pack(("name", [number, b"v", None]), "", is_plain=True)
+    assert list(unpack(body)) == ["name", [number, b"v", None]]
+    assert as_cbor(body) == pack(("name", [number, b"v", None]), "", is_compact=False)
 
 
 @pytest.mark.parametrize("depth", [40, 100_000])

@@ -126,6 +126,6 @@ async def test_a_reply_that_has_waited_for_its_timeout_is_dropped(monkeypatch):
         handler = CallHandler(host, "admin", lambda *_: None)
         for id_, timeout_ms in enumerate((60_000, 0, 60_000)):
             request = frames.Request(frames.CALL, id_, timeout_ms, "agents.ask")
-            handler._send(frames.ANSWER, request, bytes(20_000))
+            handler.send(frames.ANSWER, request, bytes(20_000))
         kinds = [reply.kind for reply in await replies(handler, 3)]
         assert kinds == [frames.ANSWER, frames.DROPPED, frames.ANSWER]

@@ -179,7 +179,8 @@ async def test_past_a_limit_a_call_fails_and_the_connection_stays(monkeypatch) -
         monkeypatch.setattr(connection, "UNSENT_BYTES_MAX", 1_500_000)
         unread = connection.CallHandler(host, "admin", lambda *_: None)
         for id_ in range(30):
-            unread.on_message(call(id_, "group.read", pack(("local", "kv_get", ("k/1", "")), "")))
+            read = "linearizable", "kv_get", ("k/1", "")
+            unread.on_message(call(id_, "group.read", pack(read, "")))
         said = [unpack(reply.body) for reply in await replies(unread, 30)]
         assert Counter(type(one).__name__ for one in said) == {"KvRecord": 2, "Overloaded": 28}
         assert "too many calls" in str(said[0])
