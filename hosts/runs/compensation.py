@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import NotFound, Refused
 from quorate.core.values import codec, typed
-from quorate.core.values.typed.results import answer_reader
+from quorate.core.values.typed.results import answer_reader, check_result
 from quorate.core.values.typed.type_hints import function_hints
 from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.runs.child_links import Link, links_of
@@ -86,9 +86,8 @@ async def undo_steps(
         if kept is None:
             call = children.get(name) or _call(activation, work, name, asked.get(name))
             with working(activation, "", journal.run.carried):
-                job = RunningStep(
-                    UNDO + name, call, answer_reader(call.fn), partial(_row, journal, name)
-                )
+                check = partial(check_result, answer_reader(call.fn))
+                job = RunningStep(UNDO + name, call, check, partial(_row, journal, name))
                 work.undoing = job
                 kept = await work.do(job)
                 work.release(job)

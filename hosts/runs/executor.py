@@ -159,7 +159,7 @@ class LiveExecutor:
             request.on_cancel = lambda _: self._cancel_wait(wait)
             return
         make_row, discard_row = partial(self._step_row, request), partial(self._discard, request)
-        job = RunningStep(request.name, request.call, request.reader, make_row, discard_row)
+        job = RunningStep(request.name, request.call, request.check, make_row, discard_row)
         request.on_cancel = lambda _: job.interrupt()
         self._jobs[job] = None  # an eager task may end before `create_task` returns
         task = self.sequencer.scheduler.start_outside(self._begin(job, request), request.context)

@@ -28,8 +28,6 @@ from quorate.core.group.fingerprints import attempting, current_attempt
 from quorate.core.group.space_quota import SMALL_BYTES
 from quorate.core.system.tasks import resolve, shield
 from quorate.core.telemetry import tracing
-from quorate.core.values.typed import Reader
-from quorate.core.values.typed.results import check_result
 from quorate.core.version import SAFE_DEFAULTS_VERSION
 from quorate.hosts.agents.model.durable import answer_methods, request_id
 from quorate.hosts.agents.model.envelope import error_parts, shortened_trace, writable
@@ -83,7 +81,7 @@ class RunningStep:
     Args:
         name: The name of its row.
         call: What to call.
-        reader: Converts its result to the declared type.
+        check: Takes its result and its description, and raises if the result does not fit its type.
         make_row: Builds the numbered row from the encoded value and the error.
         discard_row: Releases that number if the row was not committed.
     """
@@ -109,11 +107,11 @@ class RunningStep:
         self,
         name: str,
         call: StepCall,
-        reader: Reader | None,
+        check: Callable[[object, str], object],
         make_row: Callable[[bytes, list[Any] | None], StepRow],
         discard_row: Callable[[], object] = lambda: None,
     ) -> None:
-        self.name, self.call, self.reader = name, call, reader
+        self.name, self.call, self.check = name, call, check
         self._make_row, self.discard_row = make_row, discard_row
         self.wanted = True
         self.abandoned = False
@@ -415,7 +413,7 @@ class StepRunner:
             what = f"step {name!r}"
             if (reads.digests or stop is None) and self._tracks_reads(name):
                 job.seen = await reads.checked(self._journal.seen, self.describe(job))
-            check_result(job.reader, value, what)
+            job.check(value, what)
             data = encoded(value, what)
             job.note = note_of(value)
             if len(data) > VALUE_BYTES_MAX:

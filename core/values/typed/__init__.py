@@ -93,25 +93,28 @@ class Reader(NamedTuple):
         restore_unset(back, with_details(value, plain, keeps_unset=True))
         return back
 
-    def check(self, value: object) -> None:
-        """Raise `ValueError` if the value does not fit, or would not come back as it is."""
+    def check(self, value: object) -> bool:
+        """Raise `ValueError` if the value does not fit, or would not come back as it is.
+
+        Returns:
+            False if the value has no plain form to check.
+        """
         if is_plain(value):
             back = self.read(value, {})
             if type(value) is int and type(back) is float and back != value:
                 raise ValueError("the int has more digits than a float")
-            return
+            return True
         with suppress(Exception):  # the general path finds the reason
             if self.are_exact and self.are_exact([value], SizeBudget(VISITS_MAX)):
-                return
+                return True
         try:
             check_size(value)
             plain = _flatten(value, None)
         except TypeError, ValueError:
-            return  # encoding the value reports this
+            return False  # encoding the value reports this
         allowed = Tolerance(flattened=not self.is_vague)
-        found = difference(value, self.read(plain, {}), allowed)
-        if found is None:
-            return
+        if (found := difference(value, self.read(plain, {}), allowed)) is None:
+            return True
         remedy = "annotate it with its exact class, or with a union whose members differ in fields"
         if self.unresolved:
             remedy = (

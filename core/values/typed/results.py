@@ -76,12 +76,14 @@ def _compile(function: object) -> typed.Reader | None:
     return None
 
 
-def check_result(reader: typed.Reader | None, value: object, what: str) -> None:
-    """Raise `UsageError` if `reader` would not rebuild the declared value that `what` returned."""
-    if reader is None or is_plain(value):
-        return
+def check_result(reader: typed.Reader | None, value: object, what: str) -> bool:
+    """Raise `UsageError` if `reader` would not rebuild the declared value that `what` returned.
+
+    Returns:
+        Whether the value was checked. A plain one is not.
+    """
     try:
-        reader.check(value)
+        return reader is not None and not is_plain(value) and reader.check(value)
     except ValueError as error:
         raise UsageError(f"{what}: the result does not fit its annotation: {error}") from error
 

@@ -5,12 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextvars import Context
-from typing import Any
+from typing import Any, Final
 
 from quorate.core.values import codec
 from quorate.core.values.typed import Reader
+from quorate.core.values.typed.results import check_result
 from quorate.hosts.runs.rows import Kind, StepRow
 from quorate.hosts.runs.steps import StepCall
+
+READ_AT_ONCE_BYTES_MAX: Final = 4096
+READ_AFTER_S: Final = 0.001
+"""A larger result that certainly fits is read after this time, while the hosts sync its row."""
 
 
 class Request(asyncio.Future[StepRow]):
@@ -26,6 +31,8 @@ class Request(asyncio.Future[StepRow]):
     """The context in which a step is executed."""
     reader: Reader | None = None
     """Converts the plain result into its declared type."""
+    is_checked = False
+    """Whether the result of its step is known to fit the reader."""
     read_ahead: tuple[bytes, Any] | None = None
     """The encoded result that `fits` has read, and its value, until the body takes it."""
     seconds: float | None = None
@@ -69,12 +76,21 @@ class Request(asyncio.Future[StepRow]):
         """As `asyncio.TimerHandle.when`."""
         return self.due_at
 
+    def check(self, result: object, what: str) -> None:
+        """Apply `check_result` to what the function of its step has returned."""
+        self.is_checked = check_result(self.reader, result, what)
+
     def fits(self, value: bytes) -> bool:
         """Whether the body will be able to read this encoded result."""
-        if self.reader is None:
+        if self.is_checked and len(value) > READ_AT_ONCE_BYTES_MAX:
+            self.get_loop().call_later(READ_AFTER_S, lambda: self.done() or self._read(value))
             return True
+        return self._read(value)
+
+    def _read(self, value: bytes) -> bool:
         try:
-            self.read_ahead = value, self.reader(codec.decode_marked(value))
+            if self.reader:
+                self.read_ahead = value, self.reader(codec.decode_marked(value))
         except Exception:
             return False
         return True
