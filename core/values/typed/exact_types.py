@@ -130,8 +130,10 @@ def _compile_parts(
     hints = _field_hints(kind, outer := outer or ())
     getter = itemgetter if (is_pydantic := is_model(kind)) else attrgetter
     checks = [(getter(name), _compile(hints[name], (*outer, kind), levels_left)) for name in hints]
-    is_validated = is_pydantic and pydantic_support.checks_more_than_types(kind)
-    if is_validated and levels_left:
+    # The outermost model validates those inside it, after all other checks have passed.
+    is_outermost = is_pydantic and not any(map(is_model, outer))
+    is_validated = is_outermost and pydantic_support.checks_more_than_types(kind)
+    if is_validated and levels_left and outer:
         raise TypeError("its validators would run again if another part failed")
     must_be_set = levels_left and is_pydantic and pydantic_support.has_defaults(kind)
     # msgspec leaves a default on the class when it reads, and omits such a field when it writes.
@@ -154,10 +156,8 @@ def _compile_parts(
 
     def revalidate(column: list[Any]) -> bool:
         plain = to_sorted(column)  # a validator may change its input
-        back = [pydantic_support.validate(kind, item) for item in plain]
-        is_exact = {kind}.issuperset(map(type, back)) and check_objects(
-            back, SizeBudget(VISITS_MAX)
-        )
+        back, budget = pydantic_support.validate(list[kind], plain), SizeBudget(VISITS_MAX)
+        is_exact = {kind}.issuperset(map(type, back)) and check_objects(back, budget)
         return is_exact and to_sorted(back) == plain == to_sorted(column)
 
     if is_validated:

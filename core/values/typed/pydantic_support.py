@@ -23,9 +23,16 @@ _DUMP_OPTIONS: Final[tuple[dict[str, Any], ...]] = tuple(
 would change."""
 _COMPUTED: Final = object()
 _METHODS: Final = ("__init__", "model_dump", "model_validate", "__get_pydantic_core_schema__")
-_OUTPUT_KEYS: Final = {"serialization", "serialization_exclude", "serialization_exclude_if"}
-_SHAPE_KEYS: Final = {"computed_fields", "post_init", "root_model", "serialize_by_alias"}
-"""With `_OUTPUT_KEYS`, the keys of a core schema by which a dump may differ from the fields."""
+_DUMP_KEYS: Final = [
+    "computed_fields",
+    "post_init",
+    "root_model",
+    "serialization",
+    "serialization_exclude",
+    "serialization_exclude_if",
+    "serialize_by_alias",
+]
+"""The keys of a core schema by which a dump may differ from the fields."""
 
 
 @lru_cache(maxsize=1024)
@@ -49,32 +56,36 @@ def dumps_its_fields(kind: Any) -> bool:
     bases = (base for base in kind.__mro__[:-1] if base.__module__ != "pydantic.main")
     is_custom = any(name in vars(base) for base in bases for name in _METHODS)
     is_open = kind.model_config.get("extra") == "allow"
-    return not (is_custom or is_open or _changes_dump(dict(kind.__pydantic_core_schema__)))
+    return not (is_custom or is_open or any(_schema_values(kind, _DUMP_KEYS)))
 
 
-def _changes_dump(schema: Any) -> bool:
-    if schema.__class__ is dict:
-        return any(map(schema.get, _OUTPUT_KEYS | _SHAPE_KEYS)) or _changes_dump([*schema.values()])
-    return schema.__class__ is list and any(map(_changes_dump, schema))
+def _schema_values(kind: Any, keys: list[str]) -> list[Any]:
+    """Return what these keys hold, or None, in every part of a type's core schema."""
+
+    def values(schema: Any) -> Iterator[object]:
+        if schema.__class__ is dict:
+            yield from map(schema.get, keys)
+            schema = list(schema.values())
+        for part in schema if schema.__class__ in (list, tuple) else ():
+            yield from values(part)
+
+    return list(values(dict(_adapter(kind).core_schema)))
 
 
 @lru_cache(maxsize=1024)
 def time_types(kind: Any) -> frozenset[str]:
     """Return which of "time" and "datetime" occur anywhere in a type."""
-
-    def types(schema: Any) -> Iterator[object]:
-        if schema.__class__ is dict:
-            yield schema.get("type")
-            schema = list(schema.values())
-        for part in schema if schema.__class__ in (list, tuple) else ():
-            yield from types(part)
-
-    occurring = list(types(dict(_adapter(kind).core_schema)))
+    occurring = _schema_values(kind, ["type"])
     return frozenset(name for name in ("time", "datetime") if name in occurring)
 
 
 def checks_more_than_types(kind: Any) -> bool:
-    """Whether validation may refuse or change a model whose fields have their exact types."""
+    """Whether validation may refuse or change a model whose parts have their exact types."""
+    classes = _schema_values(kind, ["cls"])  # a field can have that name too
+    return any(_has_rules(cls) for cls in classes if hasattr(cls, "__pydantic_decorators__"))
+
+
+def _has_rules(kind: Any) -> bool:
     hooks = kind.__pydantic_decorators__
     has_hooks = any(getattr(hooks, field.name) for field in dataclasses.fields(hooks))
     has_rules = any(item.metadata or item.validation_alias for item in kind.model_fields.values())

@@ -23,6 +23,7 @@ from quorate.core.values.value_checks import (
     check_value,
     has_naive_time,
     is_model,
+    is_plain,
     is_pydantic,
     zone_name,
 )
@@ -120,13 +121,14 @@ def _flatten_pydantic(value: object) -> object:
     for serialise in _serialisers(value):
         try:
             plain = flatten(serialise(), in_object=True)
-            check_value(plain)
+            if not (is_usual := is_plain(plain)):
+                check_value(plain)
             if (reason := difference(value, read_pydantic(kind, plain), allowed)) is not None:
                 reasons.append(reason)
-            elif has_naive_time(plain):  # prefer the JSON form, which stored values already have
-                naive_forms.append(plain)
-            else:
+            elif is_usual or not has_naive_time(plain):
                 return plain
+            else:  # prefer the JSON form, which stored values already have
+                naive_forms.append(plain)
         except LimitExceeded:
             raise
         except Exception as error:  # validators and serialisers are the program's own code

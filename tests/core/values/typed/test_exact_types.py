@@ -224,6 +224,48 @@ def test_exact_values_take_few_calls(is_model):
     assert read_back(list[kind], lines) == lines
 
 
+class Stock(BaseModel):
+    count: int = Field(gt=0)
+
+
+class Shelf(BaseModel):
+    cls: str
+    stocks: list[Stock]
+
+
+def test_constrained_models_take_no_calls_for_each_item():
+    shelf = Shelf(cls="tea", stocks=[Stock(count=1) for _ in range(2000)])
+    codec.encode_value(shelf)
+    with cProfile.Profile() as profile:
+        codec.encode_value(shelf)
+    python_calls = (row.callcount for row in profile.getstats() if not isinstance(row.code, str))
+    assert sum(python_calls) < 200
+
+
+@pytest.mark.parametrize("count", [1, 0])
+def test_the_rules_of_a_nested_model_are_checked(count):
+    shelf = Shelf(cls="tea", stocks=[Stock(count=1)])
+    shelf.stocks[0].count = count
+    room = dataclasses.make_dataclass("Room", [("shelf", Shelf)])
+    assert_paths_agree(Shelf, shelf)
+    assert_paths_agree(room, room(shelf))
+
+
+@pytest.mark.parametrize("extra", [{"a": 1}, {"b": 1, "a": 1}], ids=["sorted", "reordered"])
+@pytest.mark.parametrize("in_dataclass", [False, True])
+def test_a_nested_validator_runs_once(extra, in_dataclass):
+    seen = []
+    field = Annotated[int, AfterValidator(lambda item: seen.append(item) or item)]
+    inner = pydantic.create_model("Inner", item=(field, ...))
+    hints = {"inner": inner, "zone": dict[str, int]}
+    outer = pydantic.create_model("Outer", __config__={"strict": False}, **hints)
+    outer = dataclasses.make_dataclass("Outer", hints.items()) if in_dataclass else outer
+    value = outer(inner=inner(item=1), zone=extra)
+    seen.clear()
+    codec.encode_value(value)
+    assert seen == [1]
+
+
 def test_a_field_whose_value_is_on_the_class_is_stored():
     @dataclasses.dataclass
     class Tagged:
