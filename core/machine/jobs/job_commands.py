@@ -16,9 +16,6 @@ from quorate.core.machine.jobs.stage_names import LIST_BYTES_MAX, PREFIX
 from quorate.core.values import codec
 from quorate.core.values.value_checks import fits
 
-# --------------------------------------------------------------------------------------------------
-# Builds the commands for job queues. `jobs.py` applies them.
-
 Command = tuple[Any, ...]
 
 JOBS_MAX: Final = limits.JOBS_PER_COMMAND_MAX

@@ -52,11 +52,8 @@ class JobReads:
         return job_rows.decode(record), value
 
     def row(self, queue: str, id_: str) -> JobRow | None:
-        record = self._store.get(JOBS, job_rows.RECORD + f"{queue}*{id_}".encode())
-        if record is not None:
-            return job_rows.decode(record)
-        old = self._table.old
-        return old.row(queue, id_) if old.may_remain else None
+        job = self.get(queue, id_)
+        return job and job[0]
 
     def rows(self, queue: str, after: str, limit: int) -> list[tuple[str, JobRow]]:
         """Return up to `limit` jobs with IDs after `after`, in the order of their IDs."""

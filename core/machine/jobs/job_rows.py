@@ -18,9 +18,6 @@ from quorate.core.calls.retry import backoff_s
 from quorate.core.structures.tuples import maker
 from quorate.core.values import codec
 
-# --------------------------------------------------------------------------------------------------
-# Defines the state of a job and the options of a queue, and how a job's state changes.
-
 Verb = Literal["done", "finish", "fail", "give up", "release", "decline", "extend"]
 """What a taker reports. "done" comes with the encoded result, and so does "finish", which is also
 accepted after the ttl if nobody has taken the job since. "fail", "give up" (no retry) and "decline"
@@ -181,9 +178,7 @@ class JobRow(NamedTuple):
         return self.status == "running" or (verb == "finish" and token not in self.accepted)
 
     def reported(self, verb: str, payload: Any, rules: QueueRules, now_ms: int) -> JobRow:
-        """Return the job after a report that it `accepts`. `rules` are those of its stage."""
-        if verb in RESULTS:
-            return self.finished(rules, now_ms)
+        """Return the job after a report other than a result. `rules` are those of its stage."""
         if verb == "extend":
             return self._replace(renewed_ms=now_ms, is_unconfirmed=False)
         if verb == "release":
@@ -253,15 +248,18 @@ class JobRow(NamedTuple):
             return row
         return row._backed_off(self.declines, DECLINED_FIRST_S, MISPLACED_MAX_S, now_ms)
 
-    def finished(self, rules: QueueRules, now_ms: int) -> JobRow:
+    def finished(self, rules: QueueRules, now_ms: int, revision: int = 0) -> JobRow:
         """Return the job as done, or as ready for its next stage."""
         accepted = [*self.accepted, self.token]
         if rules.stages and self.stage + 1 < len(rules.stages):
-            return self.delayed(0, now_ms).reset()._replace(stage=self.stage + 1, accepted=accepted)
+            ready = self.delayed(0, now_ms).reset()
+            return ready._replace(stage=self.stage + 1, accepted=accepted, revision=revision)
         row = list(self)  # see `taken`
-        row[3:5] = "done", now_ms + int(rules.ttl_s * 1000)
+        row[3] = "done"
+        row[4] = now_ms + int(rules.ttl_s * 1000)
         row[11] = accepted
         row[13] = now_ms
+        row[23] = revision
         return make_row(tuple(row))
 
     def reset(self) -> JobRow:

@@ -250,10 +250,13 @@ class JobApplier:
                 if rules.stages:  # another program's shorter list must not end the job
                     stages = max(queue.rules.stages, names_of(*row.stage_names), key=len)
                     rules = queue.rules.of_stage(row.stage)._replace(stages=stages)
-                new = row.reported(verb, payload, rules, now_ms).at(revision)
+                if verb in RESULTS:
+                    new = row.finished(rules, now_ms, revision)
+                else:
+                    new, payload = row.reported(verb, payload, rules, now_ms).at(revision), None
                 if new.status in ("waiting", "failed"):  # the taker had the job: refund nothing
                     new = new._replace(taker=0)
-                table.write(queue, id_, job, new, payload if verb in RESULTS else None)
+                table.write(queue, id_, job, new, payload)
             # A result that was accepted before is a retry, so it is not reported as lost.
             elif verb == "extend" or (verb in RESULTS and not (job and token in job[0].accepted)):
                 lost.append(position)

@@ -6,7 +6,9 @@ follows from the commands and is written just before a flush.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable
+from itertools import repeat
 from typing import Final
 
 from quorate.core.machine.commands import FAILED_VERSION, FIRST_ATTEMPT_VERSION, KEY_ORDER_VERSION
@@ -35,6 +37,8 @@ CACHED_STATES_MAX: Final = 16_384
 """The number of queues and keys in memory. The cache is cleared when it is full."""
 RECENT_JOBS_MAX: Final = 4096
 """The number of recently written jobs that are kept decoded. This cache is cleared when full."""
+RECENT_DONE_JOBS_MAX: Final = 128
+"""How many of them may be done. A cache that keeps growing keeps the garbage collector busy."""
 UNSAVED_ROWS_MAX: Final = 4096
 UNSAVED_QUEUES_MAX: Final = 256
 FINISHED_JOBS_MAX: Final = 64
@@ -72,6 +76,7 @@ class JobTable:
             queue, _, id_ = key[1:].decode().partition("*")
             self.running[queue, id_] = decode(store.get(JOBS, RECORD + key[1:]) or b"")
         self.recent: dict[tuple[str, str], StoredJob] = {}
+        self._done: deque[tuple[str, str]] = deque()
         self._records: dict[bytes, bytes] = {}
         """The records that this command has written. They are in `recent`, and stored by `end`."""
         self._queues: dict[str, Queue] = {}
@@ -126,7 +131,10 @@ class JobTable:
                 serial += 1
                 key = due_ms.to_bytes(8) + b"*" + revision + serial.to_bytes(2)
                 self.due.add(key, codec.dumps([name, ids[at : at + FINISHED_JOBS_MAX]]))
+            self._done += zip(repeat(name), ids)
         self._finished.clear()
+        while len(self._done) > RECENT_DONE_JOBS_MAX:
+            self.recent.pop(self._done.popleft(), None)
 
     def adopt_old_jobs(self) -> None:
         """Resume the migration if an older release has stored jobs after the freeze."""

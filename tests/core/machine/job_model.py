@@ -83,7 +83,11 @@ class ModelQueue:
         if not (is_own and row.status == "running") and not is_late:
             is_repeated = row is not None and token in row.accepted
             return verb == "extend" or (verb in RESULTS and not is_repeated)
-        new = row.reported(verb, said, self.rules.of_stage(row.stage), now_ms)
+        rules = self.rules.of_stage(row.stage)
+        if verb in RESULTS:
+            new = row.finished(rules, now_ms)
+        else:
+            new = row.reported(verb, said, rules, now_ms)
         self.change(id_, new._replace(taker=0) if new.status in ("waiting", "failed") else new)
         if verb in RESULTS:
             self.values[id_] = said

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import count
 from typing import Any
 
@@ -12,7 +13,7 @@ from hypothesis import strategies as st
 from quorate.core.errors import UsageError
 from quorate.core.machine import commands, limits, ops
 from quorate.core.machine.jobs import job_commands as jc
-from quorate.core.machine.jobs import queue
+from quorate.core.machine.jobs import queue, table
 from quorate.core.machine.jobs.job_rows import EXPIRED, NOT_STARTED, STATUSES
 from quorate.core.machine.machine import Machine
 from quorate.core.machine.results import MALFORMED
@@ -419,3 +420,15 @@ def test_a_take_with_several_reports_is_not_cut_to_a_share(finished: str, expect
 @pytest.mark.parametrize("extra", [(False,), (1,), (True, True)])
 def test_a_put_with_an_invalid_trailing_field_is_malformed(extra: tuple[object, ...]) -> None:
     assert MachineHarness().do((*jc.put("q", NOW, [("a", b"v", None)]), *extra)) == MALFORMED
+
+
+def test_few_finished_jobs_stay_decoded():
+    harness, ids = MachineHarness(), [f"j{n:03}" for n in range(3 * table.RECENT_DONE_JOBS_MAX)]
+    put(harness, [*ids, "waiting"])
+    report(harness, take(harness, len(ids)))
+    jobs = harness.machine.jobs
+    kept = [*ids[-table.RECENT_DONE_JOBS_MAX :], "waiting"]
+    assert sorted(jobs._table.recent) == [("q", id_) for id_ in kept]
+    assert {(row.status, value) for row, value in map(partial(jobs.get, "q"), ids)} == {
+        ("done", b"r")
+    }

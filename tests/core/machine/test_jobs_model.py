@@ -48,6 +48,7 @@ class Run:
             patch.setattr(index, "HEAD_ROWS_MAX", 2)
             patch.setattr(index, "HEAD_READ_ROWS", 2)
             patch.setattr(table, "RECENT_JOBS_MAX", 2)
+            patch.setattr(table, "RECENT_DONE_JOBS_MAX", 1)
             patch.setattr(table, "CACHED_STATES_MAX", 4)
             assert self.twin.do(command) == result
             self.twin.machine.jobs.figures(self.random.choice(NAMES), self.now_ms)
