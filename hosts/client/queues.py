@@ -24,7 +24,7 @@ from quorate.core.machine.jobs.job_commands import Take
 from quorate.core.machine.jobs.job_rows import Verb
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View, put_outcome
+from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View
 from quorate.hosts.queues.workers import Workers
 
 ANNOUNCE_S: Final = 20.0
@@ -94,15 +94,17 @@ class RemoteJobs:
     ) -> View | None:
         """See `Jobs.put`. The call `jobs.put` takes only the basic options."""
         if not options.is_basic:  # a single job that has no room raises `Overloaded`
-            _, known = put_outcome(await self.put_many(left_s, queue, [(id_, data)], options))
+            _, known = await self.put_many(left_s, queue, [(id_, data)], options)
             return known[0] if known else None
         basic = options.priority, options.delay_s, options.carried
         return await self._link.change("jobs.put", left_s, queue, id_, data, basic)
 
     async def put_many(
         self, left_s: float, queue: str, jobs: Sequence[tuple[str, bytes]], options: PutOptions
-    ) -> int | tuple[int, list[View]]:
-        return await self._link.change("jobs.put_many", left_s, queue, jobs, tuple(options))
+    ) -> tuple[int, list[View]]:
+        """See `Jobs.put_many`. The host sends only the count if no ID was known."""
+        answer = await self._link.change("jobs.put_many", left_s, queue, jobs, tuple(options))
+        return (answer, []) if isinstance(answer, int) else answer
 
     async def get(self, left_s: float, queue: str, id_: str) -> View:
         return await self._link.read("jobs.get", left_s, queue, id_)

@@ -63,7 +63,6 @@ from quorate.hosts.queues.worker_messages import (
     View,
     chunks,
     encode_options,
-    put_outcome,
 )
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
@@ -149,6 +148,7 @@ class Queue(Generic[V]):
         key_limit: int | None = None,
     ) -> None:
         self.name = checks.name(name)
+        self._job_label = f"a job of queue {name!r}"
         self._transport, self._jobs, self._retry = way, jobs, retry_of(retry)
         self._stages = [
             stage if isinstance(stage, Stage) else Stage(stage) for stage in stages or ()
@@ -215,7 +215,7 @@ class Queue(Generic[V]):
                 have happened.
         """
         data = self._encoded(value)
-        delay = zero_if_passed(delay)
+        delay = delay and zero_if_passed(delay)
         options = PutOptions(priority, delay, tracing.capture(), key, expires, self._rules or None)
         if (turn := committing_turn(delivery, self._jobs)) is not None:
             return (await self._put_with(turn, {"": data}, options, delivery, change))[0]
@@ -341,10 +341,7 @@ class Queue(Generic[V]):
         named = change["request_id"] = self._id(change.get("request_id"))
         jobs = [(f"{named}:{at}", data) for at, data in enumerate(values)]
         checks.job_id(jobs[-1][0] if jobs else named)
-        stored = [
-            (id_, data if len(data) <= VALUE_BYTES_MAX else await self._ref.stored(data, change))
-            for id_, data in jobs
-        ]
+        stored = [(id_, await self._ref.stored(data, change)) for id_, data in jobs]
         unsent, added, known = chunks(stored, options), 0, dict[str, View]()
         outcome = OutcomeTracker()
 
@@ -356,9 +353,7 @@ class Queue(Generic[V]):
             while unsent:
                 chunk = unsent[0]
                 left_s = max(0.0, until - now())
-                count, existing = put_outcome(
-                    await self._jobs.put_many(left_s, self.name, chunk, options)
-                )
+                count, existing = await self._jobs.put_many(left_s, self.name, chunk, options)
                 if any(is_reused(job.get("carried"), options.carried) for job in existing):
                     raise reuse_error(f"queue {self.name!r}", named)
                 known.update((job["id"], job) for job in existing)
@@ -422,10 +417,9 @@ class Queue(Generic[V]):
         return [jobs[suffix] for suffix in values]
 
     def _encoded(self, value: V) -> bytes:
-        what = f"a job of queue {self.name!r}"
-        data = encoded(value, what)
+        data = encoded(value, self._job_label)
         if self._ref.type is not object:
-            typed.check(value, self._ref.type, what)
+            typed.check(value, self._ref.type, self._job_label)
         return data
 
     def _id(self, request_id: str | None) -> str:

@@ -9,7 +9,7 @@ Invariant: only the host through which a standing take was sent delivers its off
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -77,9 +77,9 @@ class Waits:
         """Return whether a caller must hear of the next commits at once."""
         return bool(self._ends.waiters or self._next)
 
-    async def end_of(self, queue: str, id_: str) -> None:
+    def end_of(self, queue: str, id_: str) -> Awaitable[object]:
         """Wait until a job may have ended, or the host stops."""
-        await self._ends.wait(key=(queue, id_))
+        return self._ends.wait(key=(queue, id_))
 
     def turn(self, queue: str, stage: int, waiter: int) -> asyncio.Future[Turn]:
         """Return a future for the next `Turn` of `waiter`. Raises `Stopped`."""

@@ -88,11 +88,6 @@ def size_of(report: Report) -> int:
     return 32 + 4 * len(report[0]) + (len(payload) if type(payload) is bytes else ITEM_BYTES)
 
 
-def put_outcome(answer: int | tuple[int, list[View]]) -> tuple[int, list[View]]:
-    """Return the result of `Jobs.put_many`. A client gets only the count if no ID was known."""
-    return (answer, []) if isinstance(answer, int) else answer
-
-
 def chunks(jobs: Sequence[tuple[str, bytes]], options: PutOptions) -> list[list[tuple[str, bytes]]]:
     """Split new jobs, each an ID and a value, into lists that fit one command."""
     found: list[list[tuple[str, bytes]]] = []

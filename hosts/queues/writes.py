@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.core.errors import QuorateError
@@ -27,7 +28,6 @@ Running = tuple[str, str, int]
 """A take: the queue, the job's ID, and a revision that changes when the take is renewed."""
 COMMAND_BYTES: Final = 256
 """About the size of a command without its jobs."""
-_MAGIC_BYTES: Final = len(MAGIC)
 
 
 def size_of_job(job: NewJob) -> int:
@@ -62,12 +62,14 @@ class Writes:
         self.reported: Counter[str] = Counter()
         """How many reports this host has had accepted, by verb."""
 
-    async def _propose(
-        self, left_s: float, command: Command, size: int = 0, what: str = "a job"
-    ) -> Any:
-        group = self._group
-        group.check_running()
-        _, _, answer = await group.propose(command, size or len(codec.dumps(command)), left_s)
+    async def _send(self, left_s: float, command: Command, size: int, uploads: list[bytes]) -> Any:
+        self._group.check_running()
+        command = with_uploads(uploads, command) if uploads else command
+        size += REFERENCE_BYTES * len(uploads)
+        return (await self._group.propose(command, size, left_s))[2]
+
+    async def _propose(self, left_s: float, command: Command, what: str = "a job") -> Any:
+        answer = await self._send(left_s, command, len(codec.dumps(command)), [])
         return results.raise_for(answer, what)
 
     async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> None:
@@ -85,16 +87,15 @@ class Writes:
         """Add jobs. Return the positions of those that had no room, and of those that exist."""
         command = job_commands.put(queue, self._group.time.now_ms(), jobs, declared, fills=fills)
         size_bytes = _size_of_command(declared) + sum(map(size_of_job, jobs))
-        if uploads := [job[1] for job in jobs if job[1][:_MAGIC_BYTES] == MAGIC]:
-            command = with_uploads(uploads, command)
-            size_bytes += REFERENCE_BYTES * len(uploads)
-        _, refused, *known = await self._propose(left_s, command, size_bytes)
+        uploads = [data for _, data, _ in jobs if data.startswith(MAGIC)]
+        answer = await self._send(left_s, command, size_bytes, uploads)
+        _, refused, *known = results.raise_for(answer, "a job")
         return refused, known[0] if known else ()
 
     async def deliver(self, left_s: float, queue: str, jobs: Sequence[NewJob]) -> None:
         """Move jobs from the outbox into the queue, as far as it has room."""
         command = job_commands.deliver(queue, self._group.time.now_ms(), jobs)
-        await self._propose(left_s, command, COMMAND_BYTES + sum(map(size_of_job, jobs)))
+        await self._propose(left_s, command)
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
@@ -106,25 +107,19 @@ class Writes:
         large = {
             at: payload
             for at, (_, _, verb, payload) in enumerate(reports)
-            if verb in RESULTS and payload[:_MAGIC_BYTES] == MAGIC
+            if verb in RESULTS and payload.startswith(MAGIC)
         }
-        if not large:
-            _, lost, taken = await self._propose(left_s, command, size_bytes)
-        else:
-            self._group.check_running()
-            command = with_uploads(list(large.values()), command)
-            size_bytes += REFERENCE_BYTES * len(large)
-            _, _, answer = await self._group.propose(command, size_bytes, left_s)
-            if results.failure_code(answer) == "upload_gone":
-                # A repeat would fail too. No job has the token 0, so these reports come too late.
-                rest: list[Report] = [
-                    (original[0], 0, "extend", None) if at in large else original
-                    for at, original in enumerate(reports)
-                ]
-                return await self.exchange(left_s, queue, rest, take)
-            _, lost, taken = results.raise_for(answer, "a job")
-        late: set[int] = set(lost)
-        self.reported.update(report[2] for at, report in enumerate(reports) if at not in late)
+        answer = await self._send(left_s, command, size_bytes, list(large.values()))
+        if results.failure_code(answer) == "upload_gone":
+            # A repeat would fail too. No job has the token 0, so these reports come too late.
+            rest: list[Report] = [
+                (original[0], 0, "extend", None) if at in large else original
+                for at, original in enumerate(reports)
+            ]
+            return await self.exchange(left_s, queue, rest, take)
+        _, lost, taken = results.raise_for(answer, "a job")
+        self.reported.update(map(itemgetter(2), reports))
+        self.reported.subtract(reports[at][2] for at in lost)
         return lost, taken
 
     def post(self, queue: str, reports: Sequence[Report], take: Take) -> None:

@@ -40,7 +40,7 @@ async def working(hosts, concurrency):
         await (await cluster.hosts["a"].queue("q").put(0))
         done.clear()
         await pause(1)
-        with patch.object(Writes, "_propose", autospec=True, side_effect=Writes._propose) as sent:
+        with patch.object(Writes, "_send", autospec=True, side_effect=Writes._send) as sent:
             try:
                 yield cluster, done, sent
             finally:

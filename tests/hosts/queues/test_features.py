@@ -72,14 +72,14 @@ async def test_a_job_that_is_not_started_in_time_fails(cluster, _):
 
 @on_three_hosts
 async def test_a_take_that_commits_after_the_deadline_starts_nothing(cluster, beside):
-    host, propose, starts = cluster.hosts["a"], Writes._propose, []
+    host, propose, starts = cluster.hosts["a"], Writes._send, []
 
     async def slowly(*args):
         await pause(0.1)
         return await propose(*args)
 
     job = await host.queue("q").put(1, expires=0.05)
-    with patch.object(Writes, "_propose", slowly):
+    with patch.object(Writes, "_send", slowly):
         beside(host.queue("q").work(starts.append))
         with pytest.raises(quorate.JobFailed, match="expired before"):
             await job
