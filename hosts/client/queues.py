@@ -21,10 +21,9 @@ from quorate.core.errors import (
 )
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.core.machine.jobs.job_commands import Take
-from quorate.core.machine.jobs.job_rows import Verb
 from quorate.hosts.client.subscriptions import wait_for
 from quorate.hosts.client.transport import RemoteTransport
-from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, Turn, View
+from quorate.hosts.queues.worker_messages import CALL_S, PutOptions, Report, View
 from quorate.hosts.queues.workers import Workers
 
 ANNOUNCE_S: Final = 20.0
@@ -45,7 +44,11 @@ class RemoteJobs:
             setattr(self, name, partial(link.change, f"jobs.{name}"))
         for name in ("page", "describe"):
             setattr(self, name, partial(link.read, f"jobs.{name}"))
+        self.get = partial(link.read, "jobs.get")
+        self.set_rules = partial(self._change, "jobs.set_rules")
+        self.settle = partial(self._change, "jobs.report")
         self.ended = partial(wait_for, link, "jobs.ended")
+        self.turn = partial(wait_for, link, "jobs.turn")
 
     def on_connected(self) -> None:
         self.workers.on_connected()
@@ -85,10 +88,6 @@ class RemoteJobs:
             self._link.check()
             raise OutcomeUnknown(f"{name}: {error}") from error
 
-    async def set_rules(self, left_s: float, queue: str, rules: dict[str, Any]) -> int:
-        """See `Jobs.set_rules`."""
-        return await self._change("jobs.set_rules", left_s, queue, rules)
-
     async def put(
         self, left_s: float, queue: str, id_: str, data: bytes, options: PutOptions
     ) -> View | None:
@@ -106,17 +105,10 @@ class RemoteJobs:
         answer = await self._link.change("jobs.put_many", left_s, queue, jobs, tuple(options))
         return (answer, []) if isinstance(answer, int) else answer
 
-    async def get(self, left_s: float, queue: str, id_: str) -> View:
-        return await self._link.read("jobs.get", left_s, queue, id_)
-
     @property
     def fresh_since(self) -> float:
         """See `Source.fresh_since`."""
         return self._link.fresh_since
-
-    async def turn(self, queue: str, stage: int, waiter: int) -> Turn:
-        """See `Waits.turn`."""
-        return await wait_for(self._link, "jobs.turn", queue, stage, waiter)
 
     async def exchange(
         self, left_s: float, queue: str, reports: Sequence[Report], take: Take | None
@@ -136,9 +128,3 @@ class RemoteJobs:
             if (whole["status"], whole["token"]) == ("running", job["token"]):
                 return whole
         return None
-
-    async def settle(
-        self, left_s: float, queue: str, id_: str, token: int, verdict: tuple[Verb, Any]
-    ) -> None:
-        """See `Jobs.settle`."""
-        await self._change("jobs.report", left_s, queue, id_, token, verdict)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
-from quorate.core.errors import Overloaded, Unsupported, UsageError
+from quorate.core.errors import Overloaded, UsageError
+from quorate.core.machine.jobs.job_commands import check_rules
 from quorate.core.machine.jobs.job_rows import ERROR_CHARS_MAX, PRIORITIES, STATUSES
 from quorate.hosts.user_code.value_validation import check_id
 
@@ -91,13 +92,6 @@ def rules(given: dict[str, Any]) -> dict[str, Any]:
             number("the number of stages", len(value), STAGES_MAX)
             for tries, delay, delay_max in (one for one in value if one is not None):
                 rules({"tries": tries, "delay_s": delay, "delay_max_s": delay_max})
-        elif key == "on":
-            if type(value) is not str:
-                raise UsageError(f"on= must be the names of exception classes, not {value!r:.60}")
-        elif key == "stages_on":
-            number("the number of stages", len(value), STAGES_MAX)
-            for on in value:
-                rules({"on": on})
         else:
-            raise Unsupported(f"a queue has no option {key!r:.60}")
+            check_rules({key: value})
     return given

@@ -17,7 +17,6 @@ from quorate.core.errors import (
     JobLost,
     LockLost,
     NotFound,
-    QuorateError,
     Refused,
     StorageFull,
     UsageError,
@@ -107,6 +106,8 @@ class Jobs:
         self._logged_takes = RepeatFilter()
         self.turn = self._waits.turn
         self.expect_waiter = self._waits.expect_waiter
+        self.on_snapshot_installed = self.on_stalled = self._waits.on_everything_changed
+        self.stop = self._waits.stop
         self.workers = Workers(group, self, group.suspects)
 
     async def _await_time(self, left_s: float) -> float:
@@ -128,17 +129,6 @@ class Jobs:
         """Wake the callers that the last applied entry concerns. See `WriteBatch.job_changes`."""
         if changed:
             self._waits.on_changed(changed)
-
-    def on_snapshot_installed(self) -> None:
-        self._waits.on_everything_changed()
-
-    def on_stalled(self) -> None:
-        """Let the workers wait during a stall or a pause, and continue after it."""
-        self._waits.on_everything_changed()
-
-    def stop(self, failure: QuorateError | None) -> None:
-        """End all waits. The group must stop in the same iteration of the event loop."""
-        self._waits.stop(failure)
 
     # --- putting ----------------------------------------------------------------------------------
 

@@ -198,12 +198,14 @@ class Waits:
                 self._check(turn)
 
     def on_everything_changed(self) -> None:
+        """Check all waits after a snapshot, and when a stall or a pause begins or ends."""
         changed: dict[str, list[str]] = {queue: [] for queue in self._turns}
         for queue, id_ in self._ends.waiters:
             changed.setdefault(queue, []).append(id_)
         self.on_changed(changed)
 
     def stop(self, failure: QuorateError | None) -> None:
+        """End all waits. The group must stop in the same iteration of the event loop."""
         for turns in self._turns.values():
             for turn in turns:
                 if not turn.future.done():

@@ -117,6 +117,7 @@ class Writes:
                 for at, original in enumerate(reports)
             ]
             return await self.exchange(left_s, queue, rest, take)
+        lost: list[int]
         _, lost, taken = results.raise_for(answer, "a job")
         self.reported.update(map(itemgetter(2), reports))
         self.reported.subtract(reports[at][2] for at in lost)

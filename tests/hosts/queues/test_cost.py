@@ -128,3 +128,13 @@ async def test_the_figures_of_many_queues_are_read_and_rendered_in_pages(monkeyp
         paged = (await metrics._queue_exposition(queues, "a")).splitlines()
         whole = exposition(host).splitlines()
         assert paged == [line for line in whole if b"quorate_agents_queues_" in line]
+
+
+async def test_only_accepted_reports_are_counted():
+    async with VirtualCluster.local(1, **FAST) as cluster:
+        host = cluster.hosts["a"]
+        await host.queue("q").put(1)
+        job, writes = await anext(host.queue("q").take()), host.runtime.queues.writes
+        late, accepted = ((id_, job.token, "done", b"\xf6") for id_ in ("missing", job.id))
+        assert await writes.exchange(5, "q", [late, accepted], None) == ([0], [])
+        assert writes.reported["done"] == 1
