@@ -27,8 +27,10 @@ class LangGraph(PythonPeer):
             "langgraph-checkpoint-sqlite==3.2.0",
             *("psycopg[binary]", "uvloop>=0.21,<1"),
             # quorate's own dependencies
-            *("pysyncobj==0.3.17", "lmdb>=3,<4", "cbor2>=6.1.1,<7", "msgspec>=0.20,<1"),
-            *("aiohttp>=3.14.3,<4", "prometheus-client", "psutil", "cronsim>=2.6,<3", "tzdata"),
+            *("pysyncobj==0.3.17", "lmdb>=3.1,<4", "cbor2>=6.4,<7", "msgspec>=0.23,<1"),
+            *("xxhash>=4.1", "zlib-ng>=1.1", "aiohappyeyeballs>=2.7,<3", "aiohttp>=3.14.3,<4"),
+            *("prometheus-client>=0.27", "psutil>=7.2", "cronsim>=2.9,<3", "cryptography>=51.0"),
+            "tzdata",
         ),
         ("3.15",),
     )
