@@ -6,8 +6,10 @@ Freshness is the caller's concern: `core/group` waits for a read point first.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import itemgetter
 from typing import Any, Literal
 
+from quorate.core.calls import pagination
 from quorate.core.calls.pagination import PAGE_BYTES_MAX, cut
 from quorate.core.errors import LimitExceeded
 from quorate.core.machine.agents.agent_reads import AgentReads
@@ -23,7 +25,7 @@ from quorate.core.machine.kv import KvSpace
 from quorate.core.machine.large_values import chunk_keys
 from quorate.core.machine.lease_attachments import Attachments
 from quorate.core.machine.leases import Leases
-from quorate.core.machine.limits import READ_RECORDS
+from quorate.core.machine.limits import KEY_BYTES_MAX, READ_RECORDS
 from quorate.core.machine.locks import LockQueue, LockTable
 from quorate.core.machine.names import Names
 from quorate.core.machine.records import (
@@ -45,6 +47,8 @@ from quorate.core.values import codec
 
 STEP_BYTES = 1 << 20
 """How much a long range reads at a time."""
+_PAGE_SCAN_BYTES = PAGE_BYTES_MAX + 1
+"""A scan that this ends has more than a page, because a row counts for more there."""
 GET_KEYS_MAX = 1000
 """The number of keys in one `get_many`."""
 
@@ -134,8 +138,8 @@ class MachineReads(AgentReads):
     ) -> tuple[list[KvRecord], bool, int]:
         """Return one page after the key `after`: (records, whether more follow, revision)."""
         start = after + "\0" if after else ""
-        rows = self.kv_rows(prefix, ns, start=start, step=limit + 1)
-        return *cut(rows, limit, size=_size_of), self.revision
+        rows = self._kv.range_prefix(ns, prefix, start, limit + 1, bytes_max=_PAGE_SCAN_BYTES)
+        return *_page_of(rows, limit), self.revision
 
     def kv_rows_reverse(
         self, prefix: str, ns: str, *, stop: str | None = None, step: int = 100
@@ -149,8 +153,10 @@ class MachineReads(AgentReads):
         self, prefix: str, after: str, ns: str, limit: int
     ) -> tuple[list[KvRecord], bool, int]:
         """As `kv_page`, in descending order."""
-        rows = self.kv_rows_reverse(prefix, ns, stop=after or None, step=limit + 1)
-        return *cut(rows, limit, size=_size_of), self.revision
+        rows = self._kv.range_below(
+            ns, prefix, after or None, limit + 1, bytes_max=_PAGE_SCAN_BYTES
+        )
+        return *_page_of(rows, limit), self.revision
 
     def kv_many(self, keys: list[str], ns: str) -> list[KvRecord]:
         """Return the records of those keys that exist. Raises `LimitExceeded`."""
@@ -374,6 +380,14 @@ def _span(prefix: str, after: str) -> tuple[bytes, bytes | None]:
     start = prefix.encode()
     stop = prefix_stop(start)
     return (max(start, after.encode() + b"\0") if after else start), stop
+
+
+def _page_of(rows: list[KvRecord], limit: int) -> tuple[list[KvRecord], bool]:
+    """Like `cut`, which is needed only if the rows could exceed the size of a page."""
+    size_bytes_max = sum(map(len, map(itemgetter(1), rows))) + len(rows) * 2 * KEY_BYTES_MAX
+    if size_bytes_max <= pagination.PAGE_BYTES_MAX:
+        return rows[:limit], len(rows) > limit
+    return cut(rows, limit, size=_size_of)
 
 
 def _size_of(row: KvRecord) -> int:

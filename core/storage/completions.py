@@ -46,11 +46,9 @@ class Completions:
 
     def take(self) -> bool:
         """Run one queued callback, and return whether there was one."""
-        try:
-            answer = self._left.get_nowait()
-        except Empty:
+        if self._left.empty():  # only this thread removes callbacks
             return False
-        answer()
+        self._left.get_nowait()()
         return True
 
     def wait(self, wait_s: float | None = None) -> None:
