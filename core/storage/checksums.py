@@ -6,10 +6,13 @@ record from LMDB is found by `pages.py`.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from struct import Struct
 
-from zlib_ng.zlib_ng import crc32
+from zlib_ng import zlib_ng
 
+crc32: Callable[..., int] = zlib_ng.crc32  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
+"""Equal to zlib's, and several times faster."""
 CRC_BYTES = 4
 _pack = Struct("<I").pack
 

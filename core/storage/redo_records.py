@@ -16,8 +16,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
-from zlib_ng.zlib_ng import crc32
-
+from quorate.core.storage.checksums import crc32
 from quorate.core.storage.file_errors import damaged
 from quorate.core.values import codec
 

@@ -232,11 +232,16 @@ def _all_parts(item: Any, budget: SizeBudget) -> Collection[object]:
     if isinstance(item, _COLLECTIONS):
         return cast("Collection[object]", item)
     kind: Any = type(cast(object, item))
-    if is_model(kind):  # cached properties and excluded fields are not stored
-        names = [name for name, field in kind.model_fields.items() if not field.exclude]
+    if is_model(kind):
         extra: dict[str, object] = item.model_extra or {}
-        return [*map(item.__dict__.get, names), *extra.values()]
+        return [*map(item.__dict__.get, _stored_fields(kind)), *extra.values()]
     return [part for _, part in parts_of(item) or ()]
+
+
+@lru_cache(maxsize=1024)
+def _stored_fields(model: Any) -> list[str]:
+    """Name the fields of a model. Cached properties and excluded fields are not stored."""
+    return [name for name, field in model.model_fields.items() if not field.exclude]
 
 
 def is_odd_time(item: datetime) -> bool:

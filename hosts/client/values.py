@@ -14,7 +14,7 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -63,6 +63,8 @@ DETAILS: Final = (
 PARTS_DEPTH_MAX: Final = 12
 """Anything that is nested deeper is encoded as a plain value."""
 FEW_ITEMS: Final = 4
+"""The items of a longer list are encoded together, if they can be."""
+_TAGGED: Final = (KvRecord, Page, TakenBack, MarkedValue, QuorateError)
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
 UNSUPPORTED: Final = "unsupported"
 """The detail that marks a `UsageError` as `Unsupported`, which `error_parts` does not name."""
@@ -108,8 +110,7 @@ def _has_parts(kind: type) -> bool:
 
 def _is_value(kind: type) -> bool:
     """Return whether instances of a class are encoded as users' values."""
-    is_own = kind in (Page, TakenBack, MarkedValue, KvRecord) or issubclass(kind, QuorateError)
-    return not (is_own or kind in _SCALARS or _has_parts(kind))
+    return not (_has_parts(kind) or kind in _SCALARS or issubclass(kind, _TAGGED))
 
 
 def _packed(value: Any, depth: int, is_compact: bool) -> Any:
@@ -173,9 +174,9 @@ def _unpacked(packed: Any, depth: int) -> Any:
         return packed
     if type(packed) is not list or depth > READ_DEPTH_MAX:
         raise ValueError("a part has no tag, or is nested too deeply")
-    kind, *parts = packed  # pyright: ignore[reportUnknownVariableType]
+    kind, *parts = cast("list[Any]", packed)
     if kind == "KvRecord":
-        return _new_kv_record(parts)
+        return _new_kv_record(tuple(parts))
     if kind == "value":
         return (codec.decode_marked if parts[1:] else codec.decode_value)(parts[0])
     if kind == "KvRecords":

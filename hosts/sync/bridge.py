@@ -131,7 +131,7 @@ class Bridge:
         # A shared wake-up may overtake what a caller has scheduled with `soon`. That needs one turn
         # to run, and the tasks that it starts or cancels need another.
         if calls := [self._new.popleft() for _ in range(len(self._new))]:
-            self._loop.call_soon(self._loop.call_soon, self._start, calls)
+            self._loop.call_soon(lambda: self._loop.call_soon(self._start, calls))
 
     def _start(self, calls: list[_Call]) -> None:
         for call in calls:

@@ -138,7 +138,7 @@ def read(call: Call, level: str, name: str, raw_args: list[Any]) -> Awaitable[An
             check_limit(limit, RANGE_KEYS_MAX)
     group = call.host.runtime.group
     if level != "linearizable" or group.lacks_state:
-        return group.read(level, call.left_s, query, *args)
+        return group.read(level, call.left_s, lambda machine: query(machine, *args))
     call.query = partial(query, group.machine, *args)
     call.withdraw = partial(group.reads.leave, group.reads.enter(call.left_s, call))
     return None
