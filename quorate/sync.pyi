@@ -543,23 +543,9 @@ class Agents:
         retry: Retry | int | None = None,
     ) -> Any: ...
     def spawn(self, cls: builtins.type[A], *, args: Mapping[str, Any] | None = None) -> Any: ...
-    def stop(
-        self,
-        name: str,
-        reason: str = "stopped",
-        *,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
-    ) -> bool: ...
+    def stop(self, name: str, reason: str = "stopped", **change: Unpack[WriteKeywords]) -> bool: ...
     def stop_matching(
-        self,
-        text: str,
-        reason: str = "stopped",
-        *,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
+        self, text: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
     ) -> int: ...
     def restart(self, name: str, **change: Unpack[WriteKeywords]) -> bool: ...
     def move(
@@ -619,15 +605,7 @@ class Agents:
     def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
     ) -> dict[str, Any]: ...
-    def update_meta(
-        self,
-        name: str,
-        meta: Any,
-        *,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
-    ) -> None: ...
+    def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None: ...
     def hosts(self) -> builtins.list[dict[str, Any]]: ...
     def dead_letters(self, name: str | None = None) -> builtins.list[DeadLetter]: ...
     def reports(self) -> builtins.list[Any]: ...

@@ -439,7 +439,7 @@ class Store(PublicApi, TypedKeys, Generic[V]):
             found = await self.get(key, default=typed.MISSING, **options)
             if found is typed.MISSING:
                 return default
-            return typed.read(found, type, self._core.what(key))
+            return typed.read(found, type, self._describe(key))
         if (attempt := current_attempt.get()) is not None:
             read = partial(self.get, key, default=default, **options)
             if recorded := attempt.intercept_read(self, key, read, default):
@@ -682,6 +682,9 @@ class Store(PublicApi, TypedKeys, Generic[V]):
     @property
     def _storage_name(self) -> str:
         return self._current().core.name
+
+    def _describe(self, key: str) -> str:
+        return f"store {self.name!r}, key {key!r:.60}"
 
     def _shown(self, key: str, value: bytes | None, default: Any) -> Any:
         return default if value is None else codec.read_value(value, self._what, key)

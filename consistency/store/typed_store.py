@@ -26,9 +26,6 @@ class TypedStore(Store[Any]):
     def _made(self, key: str, value: Any) -> Any:
         return typed.read(value, self._kind, self._describe(key))
 
-    def _describe(self, key: str) -> str:
-        return f"store {self.name!r}, key {key!r:.60}"
-
     def _checked(self, key: str, value: Any) -> Any:
         typed.check(value, self._kind, self._describe(key))
         return value

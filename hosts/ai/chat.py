@@ -1008,7 +1008,8 @@ class Chat(Agent):
         finally:  # the stop cancels this turn, which would fail the call
             if group.machine.agent(self.name) is None:
                 # The caller's host must know, or its next question would not start a new chat.
-                await self.agents._remote.wait_gone(record, group.clock.monotonic() + STOP_WAIT_S)  # pyright: ignore[reportPrivateUsage]
+                remote = self.agents._service.remote  # pyright: ignore[reportPrivateUsage]
+                await remote.wait_gone(record, group.clock.monotonic() + STOP_WAIT_S)
                 turn.message.end(True, None)
 
     delete_chat = delete

@@ -1,13 +1,11 @@
 """`host.agents`: the API for starting, finding, moving and stopping the agents of a cluster.
 
-This module validates arguments. The Raft group decides every change.
+`Agents` checks arguments, and calls a host's `AgentService` or its counterpart on a client.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import (
     TYPE_CHECKING,
@@ -21,64 +19,38 @@ from typing import (
 )
 
 from quorate.core.calls.background_calls import resends_refusals, wait_for_earlier_turns
-from quorate.core.calls.local_pages import LocalPages
-from quorate.core.calls.pagination import Page, check_limit, cut, following, size_of
+from quorate.core.calls.pagination import check_limit
 from quorate.core.calls.public_api import PublicApi
-from quorate.core.calls.retry import OutcomeTracker, Retry
+from quorate.core.calls.retry import Retry
 from quorate.core.errors import (
-    AgentNotFound,
-    ClusterAtCapacity,
-    LeaseExpired,
-    NotCommitted,
-    QuorateError,
-    StartFailed,
-    Timeout,
     UnknownClass,
     UsageError,
 )
 from quorate.core.group.idempotency import WriteKeywords
+from quorate.core.group.transport import GroupTransport
 from quorate.core.group.watch import Watch, first_revision
 from quorate.core.machine import patterns
 from quorate.core.machine.commands import Policy
 from quorate.core.system.fence import unfenced
 from quorate.core.values.typed import UNTYPED, TypeForm, V
-from quorate.hosts.agents.directory.directory import PLACEMENT_WAIT_S, Location
-from quorate.hosts.agents.directory.history import AgentHistory
-from quorate.hosts.agents.messaging.dead_letters import DeadLetter, oldest_first
+from quorate.hosts.agents.directory.directory import Location
+from quorate.hosts.agents.messaging.dead_letters import DeadLetter
 from quorate.hosts.agents.messaging.proxy import AgentProxy
-from quorate.hosts.agents.messaging.proxy_types import KnownClass
-from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.classes import BUILT_IN
-from quorate.hosts.agents.model.failed_agents import end_pause, last_pause
 from quorate.hosts.agents.model.hooks import AgentHooks
 from quorate.hosts.agents.model.names import check_name, home_of
-from quorate.hosts.agents.model.start_spec import Spec, encode_meta, meta_of
 from quorate.hosts.agents.ownership.owner_links import check_link
-from quorate.hosts.agents.placement import requirements
-from quorate.hosts.agents.placement.requirements import Requirements
-from quorate.hosts.api import listing
+from quorate.hosts.api.agent_service import AgentService, deadline_of
 from quorate.hosts.api.ignored_args import IgnoredArgsCheck
-from quorate.hosts.api.listing import AgentInfo, AgentPages
+from quorate.hosts.api.listing import AgentPages, filter_of
 from quorate.hosts.api.start_plans import START_S, Blueprint
-from quorate.hosts.api.stored_starts import encode_start
 from quorate.hosts.queues.handler_runner import Stage
 from quorate.hosts.queues.job_service import Jobs
 from quorate.hosts.queues.queue import Queue, QueueOptions, Work
 from quorate.hosts.topics.topic import Topic
 from quorate.hosts.topics.topic_service import TopicService
-from quorate.hosts.topics.topics import Topics
 
 if TYPE_CHECKING:
-    from quorate.core.machine.records import AgentRecord
-    from quorate.hosts.agents.messaging.anonymous import AnonymousAgents
-    from quorate.hosts.agents.messaging.calls import Calls
-    from quorate.hosts.agents.messaging.parts import AgentParts
-    from quorate.hosts.agents.migration.source import MigrationSource
-    from quorate.hosts.agents.model.classes import AgentClass
-    from quorate.hosts.agents.model.context import AgentContext
-    from quorate.hosts.agents.ownership.ownership import Ownership
-    from quorate.hosts.agents.placement.placement import Placement
-    from quorate.hosts.api.peer_requests import AgentRpc
     from quorate.hosts.runs.runs import Runs
 
 A = TypeVar("A", bound=AgentHooks)
@@ -88,12 +60,6 @@ POLICIES: Final = ("fail", "use_existing", "replace")
 ORPHANS: Final = ("stop", "continue", "adopt")
 PARTITIONS: Final = ("pause_minority", "degraded", "split_brain")
 LIST_AGENTS_MAX: Final = 10_000
-AGAIN_S: Final = 0.25
-NO_LEASE: Final = 1
-"""An ID that no lease has, so the start fails if the name turns out to be free after all."""
-STOP_PAGE_AGENTS: Final = 500
-STOPS_AT_ONCE: Final = 64
-REASON_CHARS_MAX: Final = 300
 PROXIES_KEPT: Final = 10_000
 
 
@@ -138,51 +104,17 @@ class Agents(PublicApi):
     _quorate_hidden = "given given_now"
 
     def __init__(
-        self,
-        context: AgentContext,
-        parts: AgentParts,
-        *,
-        calls: Calls,
-        dead_letters: Callable[[str | None], list[DeadLetter | None]],
-        anonymous: AnonymousAgents,
-        ownership: Ownership,
-        placement: Placement,
-        migration: MigrationSource,
-        remote: AgentRpc,
-        topics: Topics,
-        reports: Callable[[], list[Any]],
-        statistics: Callable[[], dict[str, Any]],
-        jobs: Jobs,
+        self, group: GroupTransport, service: AgentService, jobs: Jobs, topics: TopicService
     ) -> None:
-        self._host_id = context.host_id
-        self._group = context.group
-        self._now = context.group.clock.monotonic
-        self._classes = parts.classes
-        self._bindings = parts.bindings
-        self._hosts = parts.hosts
-        self._directory = parts.directory
-        self._lease = parts.lease
-        self._calls = calls
-        self._dead_letters = dead_letters
-        self._anonymous = anonymous
-        self._ownership = ownership
-        self._placement = placement
-        self._migration = migration
-        self._remote = remote
-        self._topics = topics
-        self._drain_timeout_s = context.settings.drain_timeout_s
-        self._reports = reports
-        self._queue = partial(Queue[Any], context.group, jobs)
-        self._topic: Callable[..., Topic[Any]] = partial(Topic, context.group, TopicService(topics))
-        self._statistics = statistics
+        self._group = group
+        self._service = service
+        self._classes = service.classes
+        self._calls = service.calls
+        self._known_class = service.known_class
+        self._queue = partial(Queue[Any], group, jobs)
+        self._topic: Callable[..., Topic[Any]] = partial(Topic, group, topics)
         self._proxies: dict[object, AgentProxy] = {}
-        self._given_args = IgnoredArgsCheck(context.group.own_loop, self.get)
-        self._history = AgentHistory(context.group)
-
-    def _until(self, timeout: float | None) -> float:
-        """Return the deadline of a call that starts now. Raises `UsageError` on another loop."""
-        self._group.own_loop.check()
-        return self._now() + self._group.seconds(timeout)
+        self._given_args = IgnoredArgsCheck(group.own_loop, self.get)
 
     # --- classes ----------------------------------------------------------------------------------
 
@@ -242,7 +174,7 @@ class Agents(PublicApi):
         try:
             return self.given(text)
         except UnknownClass:
-            await self._remote.hear_hosts(self._until(timeout))
+            await self._service.remote.hear_hosts(deadline_of(self._group, timeout))
         return self.given(text)
 
     def kinds(self) -> list[str]:
@@ -260,7 +192,7 @@ class Agents(PublicApi):
             For each kind, a mapping from host ID to the version of the class on that host.
         """
         found: dict[str, dict[str, int]] = {}
-        for row in self._hosts.rows.values():
+        for row in self._service.hosts.rows.values():
             for kind, version in sorted(row.classes.items()):
                 found.setdefault(kind, {})[row.id] = version
         found.pop(BUILT_IN, None)
@@ -348,146 +280,32 @@ class Agents(PublicApi):
             raise UsageError(
                 f"args= must be a dict, which the agent reads as self.args, not {args!r:.60}"
             ) from None
-        until = self._until(timeout)
-        kind, version, starting = await self._class_now(what, until)
-        known = self._classes.get(kind)
-        if isinstance(owner, AgentHooks) and owner.kind == BUILT_IN:
-            # A failing constructor also fails the start.
-            starting = starting or (known is not None and known.cls.__init__ is not object.__init__)
-        await self._topics.declared.wait(until)
-        memory_mb = None if known is None else known.cls.memory_mb
-        demand = requirements.demand(
-            kind, version, memory_mb=memory_mb, resources=resources, hints=hints, needs=needs
-        ).to_plain()
-        place_until = 0.0
-        if place_within is not None:
-            await self._group.read_time_ms(max(0.0, until - self._now()))
-            place_until = self._group.time.now_ms() / 1000 + place_within
-        spec = Spec(version, args, demand, partition or "", place_until)
-        data, meta_data = spec.encoded(), encode_meta(meta)
-        owners = await self._ownership.owners_of(owner, until)
-        intent = [kind, args, meta] if request_id else None
-        once = self._group.once
-        request = once.name(request_id, retry)
-
-        async def attempt(left_s: float) -> None:
-            until, tries = self._now() + left_s, 0
-            if request is not None:
-                await self._group.read_point("linearizable", left_s)
-            while True:
-                tries += 1
-                thing = f"agent\0{name}\0start\0{tries}"
-                host, lease = "", 0
-                if request is None or not once.is_done(thing, request):
-                    host, lease = await self._place(name, spec, on_conflict, until)
-                left_s = until - self._now()
-                if left_s <= 0:
-                    raise Timeout(f"agent {name!r} was not started in time; nothing was changed")
-                status = "unplaced" if not host else "starting" if starting else "placed"
-                try:
-                    record, _ = await self._bindings.start(
-                        name,
-                        kind,
-                        data,
-                        meta_data,
-                        host=host,
-                        lease=lease,
-                        status=status,
-                        owners=owners,
-                        orphan=on_orphan,
-                        policy=on_conflict,
-                        timeout=left_s,
-                        once=None if request is None else (thing, request, intent),
-                    )
-                    break
-                except LeaseExpired:  # the chosen host has just lost its lease
-                    self._hosts.refresh()
-                    await self._directory.wait(name, min(until, self._now() + 0.05))
-            if record.status != "placed":
-                # A failed start does not bring back the agent that it replaced.
-                with OutcomeTracker(may_be_applied=on_conflict == "replace"):
-                    await self._started(record, until)
-
-        left_s = max(0.0, until - self._now())
-        await once.again(attempt, timeout=left_s, request_id=request, retry=retry)
+        until = deadline_of(self._group, timeout)
+        start = {
+            "owner": owner,
+            "on_orphan": on_orphan,
+            "resources": resources,
+            "hints": hints,
+            "needs": needs,
+            "partition": partition,
+            "meta": meta,
+            "args": args,
+            "place_within": place_within,
+        }
+        await self._service.start(
+            what,
+            name,
+            start,
+            on_conflict=on_conflict,
+            until=until,
+            request_id=request_id,
+            retry=retry,
+        )
         if link:
-            await self._ownership.leases.link(self, name, cast(Any, owner), until)
+            await self._service.owner_leases.link(self, name, owner, until)
         if on_conflict == "use_existing":
             self._check_args(cls, name, args)
         return cast(A, self._known(cls, name, None))
-
-    async def _class_now(self, cls: type[AgentHooks] | str, until: float) -> tuple[str, int, bool]:
-        """Like `_class`, but also sees classes that any host registered before this call."""
-        try:
-            return self._class(cls)
-        except UnknownClass:
-            if not isinstance(cls, str):
-                raise
-        await self._remote.hear_hosts(until)
-        return self._class(cls)
-
-    def _class(self, cls: type[AgentHooks] | str) -> tuple[str, int, bool]:
-        """Return (kind, version, whether the start runs user code).
-
-        A kind that is unknown here is accepted if another host has registered it.
-        """
-        if isinstance(cls, str) and self._classes.get(cls) is None:
-            for row in self._hosts.rows.values():
-                if cls in row.classes:
-                    return cls, 1, True
-        found: AgentClass = self._classes.of(cls)
-        return found.kind, found.cls.version, "on_start" in found.overrides
-
-    async def _place(
-        self, name: str, spec: Spec, on_conflict: str, until: float
-    ) -> tuple[str, int]:
-        """Choose a host. Returns (host, lease), or ("", 0) if the agent must wait for capacity."""
-        present = self._directory.lookup(name)
-        if present is not None and on_conflict != "replace" and present.host:
-            return present.host, NO_LEASE  # the Raft group decides whether the name is taken
-        while not self._hosts.rows:  # the cluster has just started
-            if not await self._directory.wait(name, min(until, self._now() + AGAIN_S)):
-                self._hosts.refresh()
-            if self._now() >= until:
-                raise NotCommitted("no host of the cluster runs agents yet; nothing was changed")
-        if (demand := Requirements.from_plain(spec.demand)).host:
-            await self._remote.hear_host(demand.host, demand.kind, demand.version, until)
-        try:
-            row = self._placement.choose(name, spec)
-        except ClusterAtCapacity:  # a class or capacity may have just been added
-            await self._remote.hear_hosts(until)
-            try:
-                row = self._placement.choose(name, spec)
-            except ClusterAtCapacity:
-                if not spec.place_until:
-                    raise
-                return "", 0
-        return row.id, row.lease
-
-    async def _started(self, record: AgentRecord, until: float) -> None:
-        """Wait until the start has succeeded or failed."""
-        name = record.name
-        while True:
-            now = self._directory.lookup(name)
-            if now is None or now.life != record.life:
-                why = self._ownership.why_ended(name) or "it was stopped meanwhile"
-                if why.startswith("no capacity"):
-                    raise ClusterAtCapacity(f"agent {name!r}: {why}")
-                raise failed_starts.error_of(name, why)
-            if now.status == "placed":
-                return
-            if now.status == "failed":
-                error = StartFailed(f"agent {name!r} did not start: it is marked as failed")
-                error.outcome = "unknown"  # its name stays taken
-                raise error
-            if failed_starts.is_lost_start(self._group.machine, now):
-                raise failed_starts.host_lost(name)
-            with OutcomeTracker(may_be_applied=True):
-                has_changed = await self._directory.wait(name, until)
-            if not has_changed and self._now() >= until:
-                text = f"agent {name!r} is still {now.status} at the deadline"
-                why = self._directory.why_unplaced(name)
-                raise Timeout(f"{text}: {why}" if why else text, outcome="unknown")
 
     async def spawn(self, cls: type[A], *, args: Mapping[str, Any] | None = None) -> A:
         """Create an unnamed, short-lived agent on this host.
@@ -509,18 +327,12 @@ class Agents(PublicApi):
         """
         self._group.own_loop.check()
         await wait_for_earlier_turns()
-        return cast(A, await self._anonymous.spawn(cls, dict(args or {})))
+        return cast(A, await self._service.anonymous.spawn(cls, dict(args or {})))
 
     # --- stopping ---------------------------------------------------------------------------------
 
     async def stop(
-        self,
-        name: str,
-        reason: str = "stopped",
-        *,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
+        self, name: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
     ) -> bool:
         """Stop an agent, together with the agents that depend on it as owner or through a link.
 
@@ -530,10 +342,8 @@ class Agents(PublicApi):
         Args:
             name: The name of the agent.
             reason: Passed to `on_stop` and to monitors. It is truncated to 300 characters.
-            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
-            request_id: Makes the call idempotent: a repeat does not stop a later incarnation.
-            retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
-                one request ID.
+            **change: `timeout` in seconds, `request_id` and `retry`. With a `request_id`, a repeat
+                does not stop a later incarnation.
 
         Returns:
             Whether the agent existed.
@@ -542,61 +352,18 @@ class Agents(PublicApi):
             UsageError: An argument is invalid.
             Unavailable: The cluster did not answer in time.
         """
-        return await self._stop(
-            name, reason, 0, timeout=timeout, request_id=request_id, retry=retry
-        )
-
-    async def _stop(
-        self, name: str, reason: str, life: int, **change: Unpack[WriteKeywords]
-    ) -> bool:
-        """Like `stop`, but raise `NotFound` if `life` is given and the agent has another."""
-        self._until(change.get("timeout"))
-        request = self._group.once.name(change.get("request_id"), change.get("retry"))
-        change["request_id"] = request
-
-        async def attempt(left_s: float) -> bool:
-            until = self._now() + left_s
-            await self._calls.guaranteed.release_before_stop(name, until)
-            record = self._directory.lookup(check_name(name))
-            if record is None:  # it may have been started elsewhere a moment ago
-                await self._remote.catch_up(until)
-                record = self._directory.lookup(name)
-            left_s = max(0.0, until - self._now())
-            once = None if request is None else (f"agent\0{name}\0stop", request, None)
-            died = await self._bindings.stop(
-                name, life=life, reason=reason[:REASON_CHARS_MAX], timeout=left_s, once=once
-            )
-            present = self._directory.lookup(name)
-            if present is not None and record is not None and present.life == record.life:
-                return died > 0  # the request was applied before this incarnation started
-            ended = self._directory.ended(name)
-            if ended is not None and record is not None and ended.life == record.life:
-                record = ended  # it may have moved since
-            if record is not None:
-                await self._remote.wait_gone(record, until)
-            return died > 0
-
-        return await self._group.once.again(attempt, **change)
+        return await self._service.stop(name, reason, **change)
 
     async def stop_matching(
-        self,
-        text: str,
-        reason: str = "stopped",
-        *,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
+        self, text: str, reason: str = "stopped", **change: Unpack[WriteKeywords]
     ) -> int:
         """Stop all agents whose names match a pattern: those that `list` returns for it.
 
         Args:
             text: A pattern with at least one `*`, which matches any characters, as in "user:7:*".
             reason: Passed to `on_stop` and to monitors.
-            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
-            request_id: Makes the call idempotent: a repeat stops the remaining agents, but none
-                that were started after the first call.
-            retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
-                one request ID.
+            **change: `timeout` in seconds, `request_id` and `retry`. With a `request_id`, a repeat
+                stops the remaining agents, but none that were started after the first call.
 
         Returns:
             The number of agents that were stopped.
@@ -610,30 +377,7 @@ class Agents(PublicApi):
                 f"the pattern {text!r:.60} has no '*', so nothing was stopped: use stop() for one "
                 "agent, or a pattern such as 'user:7:*'"
             )
-        self._until(timeout)
-        once = self._group.once
-        request = once.name(request_id, retry)
-        attempt = partial(self._stop_matching, text, reason, request=request)
-        return await once.again(attempt, timeout=timeout, request_id=request, retry=retry)
-
-    async def _stop_matching(
-        self, text: str, reason: str, left_s: float, request: str | None
-    ) -> int:
-        until = self._now() + left_s
-        await self._remote.catch_up(until)
-        newest = self._group.machine.revision
-        if request is not None:
-            thing = f"agents\0{text}\0stop"
-            newest = await self._group.once.first(thing, request, newest, until - self._now())
-        after, stopped = "", 0
-        while page := self.list(text, limit=STOP_PAGE_AGENTS, after=after):
-            left_s = max(0.0, until - self._now())
-            old = [one.name for one in page if request is None or one.life <= newest]
-            work = [self.stop(name, reason, timeout=left_s) for name in old]
-            with OutcomeTracker(may_be_applied=stopped > 0 or len(work) > 1):
-                stopped += sum(await _all(work))
-            after = page[-1].name
-        return stopped
+        return await self._service.stop_matching(text, reason, **change)
 
     async def restart(self, name: str, **change: Unpack[WriteKeywords]) -> bool:
         """Restart an agent that is marked as failed. It keeps its state, owners and reminders.
@@ -651,21 +395,7 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The cluster did not answer in time.
         """
-        self._until(change.get("timeout"))
-
-        async def attempt(left_s: float) -> bool:
-            until = self._now() + left_s
-            await self._remote.catch_up(until)
-            record = self._directory.lookup(check_name(name))
-            if record is None:
-                raise AgentNotFound(f"agent {name!r} does not exist")
-            if is_failed := record.status == "failed":
-                if last_pause(self._group, record):  # its callers wait for it, as for a new agent
-                    await self._group.propose(end_pause(record.life), 64, left_s)
-                await self._bindings.restart(record, max(0.0, until - self._now()))
-            return is_failed
-
-        return await self._group.once.again(attempt, **change)
+        return await self._service.restart(name, **change)
 
     # --- moving -----------------------------------------------------------------------------------
 
@@ -698,12 +428,9 @@ class Agents(PublicApi):
             Unavailable: The cluster did not answer in time.
         """
         check_name(name)
-        self._group.own_loop.check()
         if change.get("timeout") is None:
-            change["timeout"] = max(self._drain_timeout_s, self._group.seconds(None))
-        return await self._group.once.again(
-            lambda left_s: self._migration.move(name, to, strategy, left_s), **change
-        )
+            change["timeout"] = max(self._service.drain_timeout_s, self._group.seconds(None))
+        return await self._service.move(name, to, strategy, **change)
 
     async def drain(self, host: str | None = None, **change: Unpack[WriteKeywords]) -> int:
         """Move all agents off a host, and place no agents there until `undrain`.
@@ -724,9 +451,10 @@ class Agents(PublicApi):
         """
         self._group.own_loop.check()
         if change.get("timeout") is None:
-            change["timeout"] = self._drain_timeout_s
+            change["timeout"] = self._service.drain_timeout_s
         return await self._group.once.again(
-            lambda left_s: self._remote.drain(host or self._host_id, left_s), **change
+            lambda left_s: self._service.remote.drain(host or self._service.group.host_id, left_s),
+            **change,
         )
 
     async def undrain(self, host: str | None = None, **change: Unpack[WriteKeywords]) -> None:
@@ -744,7 +472,10 @@ class Agents(PublicApi):
 
     async def _set(self, host: str | None, settings: dict[str, Any], change: WriteKeywords) -> None:
         await self._group.once.again(
-            lambda left_s: self._remote.settings(host or self._host_id, settings, left_s), **change
+            lambda left_s: self._service.remote.settings(
+                host or self._service.group.host_id, settings, left_s
+            ),
+            **change,
         )
 
     async def set_labels(
@@ -861,22 +592,19 @@ class Agents(PublicApi):
             return cls.found_as(self._known, self._classes, name, start)
         found = self._classes.loaded(cls)
         kind, methods = (cls, {}) if found is None else (found.kind, found.methods)
-        if start is None:
-            if not any(method.signature for method in methods.values()):
-                return self.get(name)
-            return AgentProxy(self._calls, name, None, KnownClass(methods))
         key = cls, name, id(methods)  # a kind may be registered again, with other methods
-        if not start and (proxy := self._proxies.get(key)) is not None:
+        if start == {} and (proxy := self._proxies.get(key)) is not None:
             return proxy
 
         async def starts(until: float) -> None:
-            left_s = max(0.0, until - self._now())
-            await self.start(cls, name, on_conflict="use_existing", timeout=left_s, **start)
+            left_s = max(0.0, until - self._group.clock.monotonic())
+            await self.start(cls, name, on_conflict="use_existing", timeout=left_s, **start or {})
 
-        known = KnownClass(methods, starts, kind, partial(encode_start, kind, start))
+        if (known := self._known_class(kind, methods, start, starts)) is None:
+            return self.get(name)
         proxy = AgentProxy(self._calls, name, None, known)
         # Evicting typed proxies would cost more garbage collection than the cache saves.
-        if found and not start and len(self._proxies) < PROXIES_KEPT // 4:
+        if found and start == {} and len(self._proxies) < PROXIES_KEPT // 4:
             self._proxies[key] = proxy
         return proxy
 
@@ -924,8 +652,7 @@ class Agents(PublicApi):
         Returns:
             The location, or None if this host knows no live agent with the name.
         """
-        record = self._directory.lookup(name)
-        return None if record is None else self._directory.location(record)
+        return self._service.look(name)
 
     async def whereis(self, name: str, *, timeout: float | None = None) -> Location:
         """Ask an agent's host for the agent's location and status.
@@ -943,42 +670,7 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The cluster did not answer in time, and the agent is unknown locally.
         """
-        until, known = self._until(timeout), self.look(name)
-        try:
-            _, shown = await self._found(name, until)
-        except AgentNotFound:
-            raise
-        except QuorateError:
-            place = self.look(name) or known
-            if place is None:
-                raise
-            return place
-        return Location(str(shown["host"]), int(shown["epoch"]), str(shown["status"]))
-
-    async def _found(self, name: str, until: float) -> tuple[AgentRecord, dict[str, Any]]:
-        """Return the agent's record and its host's description of it.
-
-        If the host does not confirm the record, the record may be stale, so this host catches up
-        and asks again. Raises `AgentNotFound`, `Unavailable`.
-        """
-        await self._directory.wait_placed([name], (self._now() + until) / 2)
-        record = self._directory.lookup(name)
-        shown: dict[str, Any] | None = None
-        if record is not None and self._directory.runs(record):
-            with suppress(QuorateError):
-                shown = await self._remote.describe(name, record, until)
-            if shown is not None and shown["status"] != "recovering":
-                return record, shown
-        try:
-            await self._remote.catch_up(until)
-        except QuorateError:
-            if record is None or shown is None:
-                raise
-            return record, shown
-        record = self._directory.lookup(name)
-        if record is None:
-            raise AgentNotFound(f"agent {name!r} does not exist")
-        return record, await self._remote.describe(name, record, until)
+        return await self._service.whereis(timeout, name)
 
     def list(
         self,
@@ -1016,47 +708,8 @@ class Agents(PublicApi):
             Unavailable: The result was awaited or iterated, and the cluster did not answer in time.
         """
         check_limit(limit, LIST_AGENTS_MAX)
-        wanted = listing.filter_of(kind, host, status, meta)
-
-        def read(after: str, limit: int) -> Page[AgentInfo]:
-            size = limit if wanted.is_empty else listing.SCAN_AGENTS
-            records = self._group.machine.agents(prefix, pattern=pattern, limit=size, after=after)
-            rows, more = cut(
-                (one for one in records if wanted.is_empty or wanted.matches(self._info(one))),
-                limit,
-                size=lambda r: size_of((r.name, r.kind, r.host, r.meta, r.owners)),
-            )
-            last = rows[-1].name if more else following(records, size, lambda row: row.name)
-            return Page(map(self._info, rows), last, self._group.machine.revision + 1)
-
-        def catch_up() -> Awaitable[None]:
-            return self._remote.catch_up(self._until(None))
-
-        async def scan(after: str, limit: int) -> Page[AgentInfo]:
-            """Read a page, once the dormant agents of a host that has gone have a new one."""
-            if status != "recovering" and self._directory.has_ended_leases():
-                machine, anywhere = self._group.machine, wanted._replace(host=None, status=None)
-                size = limit if wanted.is_empty else listing.SCAN_AGENTS
-                records = machine.agents(prefix, pattern=pattern, limit=size, after=after)
-                names = [record.name for record in records if anywhere.matches(self._info(record))]
-                await self._directory.wait_placed(names, self._until(None))
-            return read(after, limit)
-
-        is_all = wanted.is_empty
-        current = scan if is_all else partial(listing.fill, scan)
-        return LocalPages(read, catch_up, current, after, limit, "agents.list", is_snapshot=is_all)
-
-    def _info(self, record: AgentRecord) -> AgentInfo:
-        place = self._directory.location(record)
-        return AgentInfo(
-            record.name,
-            record.kind,
-            record.host,
-            record.epoch,
-            record.life,
-            place.status,
-            meta_of(record.meta),
-            record.owners,
+        return self._service.list(
+            pattern, prefix, filter_of(kind, host, status, meta), after, limit
         )
 
     def find(self, text: str, *, limit: int | None = None, after: str = "") -> AgentPages:
@@ -1089,7 +742,7 @@ class Agents(PublicApi):
         Returns:
             The number of agents.
         """
-        return self._group.machine.agents_count(prefix)
+        return self._service.group.machine.agents_count(prefix)
 
     def watch(
         self, prefix: str = "", *, after: int | None = None, from_revision: int | None = None
@@ -1120,7 +773,7 @@ class Agents(PublicApi):
         Returns:
             The events, oldest first, as dicts with `revision`, `what`, `epoch`, `host` and `why`.
         """
-        return self._history.of(name, limit)
+        return self._service.history.of(name, limit)
 
     # --- inspection -------------------------------------------------------------------------------
 
@@ -1140,7 +793,7 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The agent's host did not answer in time.
         """
-        return (await self._found(name, self._until(timeout)))[1]
+        return await self._service.describe(timeout, name)
 
     async def inspect(
         self, name: str, *, limit: int = 1000, timeout: float | None = None
@@ -1160,50 +813,22 @@ class Agents(PublicApi):
             AgentNotFound: The agent does not exist.
             Unavailable: The agent's host did not answer in time.
         """
-        until = self._until(timeout)
-        while True:
-            record, _ = await self._found(name, until)
-            try:
-                return await self._remote.state(name, record, limit, until)
-            except NotCommitted:  # it may be moving
-                has_moved = self._directory.lookup(name) != record
-                deadline = min(until, self._now() + PLACEMENT_WAIT_S)
-                if not (has_moved or await self._directory.wait(name, deadline)):
-                    raise
+        return await self._service.inspect(timeout, name, limit)
 
-    async def update_meta(
-        self,
-        name: str,
-        meta: Any,
-        *,
-        timeout: float | None = None,
-        request_id: str | None = None,
-        retry: Retry | int | None = None,
-    ) -> None:
+    async def update_meta(self, name: str, meta: Any, **change: Unpack[WriteKeywords]) -> None:
         """Replace the metadata of a live agent.
 
         Args:
             name: The name of the agent.
             meta: The new metadata; at most 4 KiB.
-            timeout: Seconds to wait for the cluster. Defaults to the host's `timeout_s`.
-            request_id: Makes the call idempotent.
-            retry: The number of attempts, or a `Retry`, for transient failures. All attempts share
-                one request ID.
+            **change: `timeout` in seconds, `request_id` and `retry`.
 
         Raises:
             AgentNotFound: The agent does not exist.
             UsageError: `meta` is too large or cannot be encoded.
             Unavailable: The cluster did not answer in time.
         """
-        self._group.own_loop.check()
-        data, request = encode_meta(meta), self._group.once.name(request_id, retry)
-        once = None if request is None else (f"agent\0{name}\0meta", request, [meta])
-        await self._group.once.again(
-            lambda left_s: self._bindings.update(name, meta=data, timeout=left_s, once=once),
-            timeout=timeout,
-            request_id=request,
-            retry=retry,
-        )
+        await self._service.update_meta(name, meta, **change)
 
     def hosts(self) -> list[dict[str, Any]]:
         """List the hosts that run agents.
@@ -1211,13 +836,13 @@ class Agents(PublicApi):
         Returns:
             One dict for each host, with its ID, labels, capacity, load and number of agents.
         """
-        return self._placement.candidates.hosts()
+        return self._service.placement.candidates.hosts()
 
     def dead_letters(self, name: str | None = None) -> list[DeadLetter]:
         """List dead letters: messages, reminders and notices that were not handled.
 
         The list combines the dead letters in this host's memory with those that the Raft group
-        stores. `await letter.retry()` delivers one again.
+        stores. `await letter.retry()` delivers one again. On a client, await this call.
 
         Args:
             name: Only list dead letters for this agent.
@@ -1225,7 +850,7 @@ class Agents(PublicApi):
         Returns:
             The dead letters, oldest first.
         """
-        return oldest_first(self._dead_letters(name), name)
+        return self._service.dead_letters(name)
 
     def reports(self) -> list[Any]:
         """List what was lost or reconciled in failovers, partition healing and restores.
@@ -1233,7 +858,7 @@ class Agents(PublicApi):
         Returns:
             The reports that this host has recorded.
         """
-        return self._reports()
+        return self._service.reports()
 
     def monitor(self, name: str) -> Any:
         """Wait for an agent to die, as in `reason = await host.agents.monitor(name)`.
@@ -1244,7 +869,7 @@ class Agents(PublicApi):
         Returns:
             An awaitable that gives the reason, or `"not_found"` if the agent does not exist.
         """
-        return self._group.own_loop.call(lambda: self._ownership.watch_exit(name))
+        return self._group.own_loop.call(lambda: self._service.ownership.watch_exit(name))
 
     async def ready(self, timeout: float | None = None) -> None:
         """Wait until this host holds its lease and can run agents.
@@ -1255,10 +880,7 @@ class Agents(PublicApi):
         Raises:
             Timeout: The host was not ready in time.
         """
-        until = self._until(timeout)
-        if not await self._lease.wait_valid(until):
-            raise Timeout(f"host {self._host_id!r} is not ready to run agents yet")
-        await self._topics.declared.wait(until)
+        await self._service.ready(deadline_of(self._group, timeout))
 
     def topic(
         self,
@@ -1292,21 +914,7 @@ class Agents(PublicApi):
         Returns:
             Plain values, grouped by component.
         """
-        return self._statistics()
-
-
-async def _all(work: Iterable[Coroutine[Any, Any, bool]]) -> list[bool]:
-    """Await the coroutines with limited concurrency. Raise the first error after all have ended."""
-    limit = asyncio.Semaphore(STOPS_AT_ONCE)
-
-    async def one(each: Coroutine[Any, Any, bool]) -> bool:
-        async with limit:
-            return await each
-
-    results = await asyncio.gather(*map(one, work), return_exceptions=True)
-    if errors := [result for result in results if isinstance(result, BaseException)]:
-        raise errors[0]
-    return [result for result in results if isinstance(result, bool)]
+        return self._service.statistics()
 
 
 def _one_of(what: str, value: object, choices: tuple[str, ...]) -> None:

@@ -7,11 +7,10 @@ automatically until the client implements it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from quorate.core.errors import UsageError
 
-T = TypeVar("T")
 REFUSED: list[str] = []
 """The names of all host-only methods. `docs/reference/clients.md` lists them."""
 
@@ -33,17 +32,11 @@ def refusing(what: str) -> Callable[..., NoReturn]:
     return refuse
 
 
-def refuses_the_rest(facade: str, *inherited: str) -> Callable[[type[T]], type[T]]:
-    """Return a class decorator that rejects the base class's public names.
-
-    The names that the class overrides, and those in `inherited`, keep working.
-    """
-
-    def complete(cls: type[T]) -> type[T]:
-        for name, found in vars(cls.__mro__[1]).items():
-            if name[0] != "_" and name not in vars(cls) and name not in inherited:
-                refuse = refusing(f"{facade}.{name}")
-                setattr(cls, name, property(refuse) if isinstance(found, property) else refuse)
-        return cls
-
-    return complete
+def refusals(cls: type, facade: str, shared: str) -> dict[str, Any]:
+    """Return a refusal for each public member of a class, except the names in `shared`."""
+    found: dict[str, Any] = {}
+    for name, member in vars(cls).items():
+        if name[0] != "_" and name not in shared.split():
+            refuse = refusing(f"{facade}.{name}")
+            found[name] = property(refuse) if isinstance(member, property) else refuse
+    return found

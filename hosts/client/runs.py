@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar, Unpack, cast
+from typing import Any, cast
 
 from quorate.core.calls.background_calls import call_context
 from quorate.core.calls.pagination import Page, Pages, following
@@ -18,41 +18,27 @@ from quorate.core.errors import LimitExceeded, NotFound, QuorateError, UsageErro
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.values import codec
 from quorate.hosts.agents.model.envelope import encode_call
-from quorate.hosts.client.host_only import refuses_the_rest
 from quorate.hosts.client.operations import request
 from quorate.hosts.client.subscriptions import RemoteStream, wait_for
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.operations.table import WIRE_PREFIX
 from quorate.hosts.runs.concurrency_keys import check_not_limited
 from quorate.hosts.runs.listing import Query
-from quorate.hosts.runs.result_metadata import read_result, with_note
-from quorate.hosts.runs.rows import check_channel
+from quorate.hosts.runs.result_metadata import with_note
 from quorate.hosts.runs.run import Run
 from quorate.hosts.runs.run_service import RunCall, RunStart, converter_of
 from quorate.hosts.runs.schedules import Schedule
-from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page
-from quorate.hosts.runs.watch import RunPieces, RunWatch
-from quorate.hosts.user_code.value_validation import encoded
 
-R = TypeVar("R")
 Heard = dict[str, Any] | NotFound | None
 """The result or error of `describe` on a host."""
 
 
-@refuses_the_rest("run", "id")
-class RemoteRun(Run[R]):
-    """A client's handle for a run. See `Run`."""
+class RemoteRunHandleService:
+    """Provides the methods of `RunHandleService`."""
 
-    def __init__(
-        self,
-        transport: RemoteTransport,
-        id_: str,
-        made: Callable[[Any], Any] | None,
-        heard: Heard = None,
-    ) -> None:
+    def __init__(self, transport: RemoteTransport, id_: str, heard: Heard = None) -> None:
         self._transport = transport
         self.id = id_
-        self._made = made
         self.heard = heard
         self._asking: asyncio.Task[None] | None = None
 
@@ -75,17 +61,11 @@ class RemoteRun(Run[R]):
         return dict(self.heard)
 
     def not_undone(self) -> list[str]:
-        """Return the steps whose undo has failed. `cancel()` retries these."""
         return self.describe().get("not_undone", [])
 
     async def timeline(
-        self,
-        *,
-        offset: int | None = None,
-        limit: int = PAGE_ENTRIES_MAX,
-        timeout: float | None = None,
+        self, offset: int | None, limit: int, timeout: float | None
     ) -> dict[str, Any]:
-        check_page(offset, limit)
         return await request(
             self._transport, "runs.timeline", timeout, id=self.id, offset=offset, limit=limit
         )
@@ -98,40 +78,35 @@ class RemoteRun(Run[R]):
                 self.heard = heard
         self._asking = None
 
-    async def _answer(self) -> R:
+    async def answer(self) -> Any:
         value, self.heard = await wait_for(self._transport.link, "run.answer", self.id)
         if isinstance(value, QuorateError):
             raise value
         heard = cast(Heard, self.heard)
         note = heard.get("answer_note", "") if isinstance(heard, dict) else ""
-        return read_result(with_note(value, note), self._made)
+        return with_note(value, note)
 
-    async def send(self, name: str, value: Any = None, **change: Unpack[WriteKeywords]) -> None:
-        value = codec.decode_marked(encoded(value, f"{name!r} for run {self.id!r}"))
-        self.heard = await self._transport.order("run.send", self.id, name, value, **change)
+    async def send(self, name: str, value: bytes, change: WriteKeywords) -> None:
+        plain = codec.decode_marked(value)
+        self.heard = await self._transport.order("run.send", self.id, name, plain, **change)
 
-    async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
+    async def cancel(self, change: WriteKeywords) -> None:
         self.heard = await self._transport.order("run.cancel", self.id, **change)
 
-    async def retry(self, step: str = "", **change: Unpack[WriteKeywords]) -> None:
+    async def retry(self, step: str, change: WriteKeywords) -> None:
         self.heard = await self._transport.order("run.retry", self.id, step, **change)
 
-    async def delete(self, *, timeout: float | None = None) -> bool:
+    async def delete(self, timeout: float | None) -> bool:
         answer = await request(self._transport, "runs.delete", timeout, writes=True, id=self.id)
         self.heard = NotFound(f"run {self.id!r} was deleted")
         return answer["deleted"]
 
-    def watch(self, *, after: int = 0) -> RunWatch:
-        return cast(
-            RunWatch, RemoteStream(self._transport.link, "run.watch", self.id, cursor=after)
-        )
+    def watch(self, after: int) -> RemoteStream:
+        return RemoteStream(self._transport.link, "run.watch", self.id, cursor=after)
 
-    def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:
-        check_channel(channel)
+    def pieces(self, after: int, channel: str) -> RemoteStream:
         stream = (self.id, channel) if channel else self.id
-        return cast(
-            RunPieces, RemoteStream(self._transport.link, "run.pieces", stream, cursor=after)
-        )
+        return RemoteStream(self._transport.link, "run.pieces", stream, cursor=after)
 
 
 def _schedule(row: Any) -> Schedule:
@@ -147,7 +122,7 @@ class RemoteRunService:
     def __init__(self, transport: RemoteTransport) -> None:
         self._transport = transport
         self._request = partial(request, transport)
-        self.handle: Callable[..., Run[Any]] = partial(RemoteRun, transport)
+        self.handle: Callable[..., Any] = partial(RemoteRunHandleService, transport)
         self.forget = partial(transport.order, "runs.forget")
 
     async def _order(self, name: str, call: RunCall, change: WriteKeywords, *more: Any) -> Any:
@@ -171,7 +146,7 @@ class RemoteRunService:
         else:
             check_not_limited(None, start.key_limit_runs)
             id_, heard = await self._order("runs.start", call, change, start.delay_s)
-        return self.handle(id_, converter_of(call.known), heard)
+        return Run(self.handle(id_, heard), converter_of(call.known))
 
     async def schedule(self, call: RunCall, name: str, when: object, change: WriteKeywords) -> None:
         await self._order("runs.schedule", call, change, name, when)
@@ -210,7 +185,7 @@ class RemoteRunService:
                     "runs.list", None, **query._asdict(), after=after, limit=size
                 )
                 rows, more = found["runs"], [found["after"]]
-            return Page((self.handle(row["id"], None, row) for row in rows), *more)
+            return Page((Run(self.handle(row["id"], row)) for row in rows), *more)
 
         return Pages(read, after, limit, "runs.list")
 

@@ -17,14 +17,16 @@ from quorate.core.errors import QuorateError
 from quorate.core.group.crash_suspect_lock import CrashIsolation
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.api import health as health
+from quorate.hosts.api.agents import Agents
 from quorate.hosts.client import stores as stores
-from quorate.hosts.client.agents import RemoteAgents
+from quorate.hosts.client.agents import HOST_ONLY, RemoteAgentService
 from quorate.hosts.client.calls import RemoteCalls
 from quorate.hosts.client.connection import NEW_GROUP
 from quorate.hosts.client.consumer_groups import RemoteGroups
 from quorate.hosts.client.dial import process_name
 from quorate.hosts.client.queues import RemoteJobs
 from quorate.hosts.client.runs import RemoteRunService
+from quorate.hosts.client.topics import RemoteTopicService
 from quorate.hosts.client.transport import RemoteTransport
 from quorate.hosts.operations import table as table
 from quorate.hosts.runs.runs import Runs
@@ -52,7 +54,13 @@ class ClientServices:
         suspects = CrashIsolation()
         self.jobs = RemoteJobs(transport, suspects)
         self.groups = RemoteGroups(transport, self.leases, suspects)
-        self.agents = RemoteAgents(transport, self.calls, self.owners, self.jobs, self.groups)
+        services: tuple[Any, Any, Any] = (
+            RemoteAgentService(transport, self.calls, self.owners),
+            self.jobs,
+            RemoteTopicService(self.groups),
+        )
+        self.agents = Agents(transport, *services)
+        vars(self.agents).update(HOST_ONLY)
         link.on_connected = lambda: (
             self.leases.on_leader(),
             self.owners.granted.on_leader(),

@@ -13,7 +13,8 @@ from typing import Any
 from quorate.core.errors import OwnerDead, UsageError
 from quorate.hosts.agents.ownership.owner_leases import OwnerLeases
 from quorate.hosts.agents.ownership.owners import LEASE, owners_of
-from quorate.hosts.api.agents import NO_LEASE, Start
+from quorate.hosts.api.agent_service import NO_LEASE
+from quorate.hosts.api.agents import Start
 
 Words = tuple[str, dict[str, Any]]
 """(kind, the options of `Agents.start`)"""

@@ -29,10 +29,9 @@ from quorate.core.errors import (
     Timeout,
     UsageError,
 )
-from quorate.core.values import typed
 from quorate.core.values.value_checks import check_size
 from quorate.hosts.client.connection import NEW_GROUP
-from quorate.hosts.client.host_only import refuses_the_rest
+from quorate.hosts.client.host_only import refusals
 from quorate.hosts.client.transport import RemoteTransport
 
 Send = Callable[[float, bytes | None], Awaitable[tuple[Any, bytes]]]
@@ -130,7 +129,6 @@ def ordering(transport: RemoteTransport, options: dict[str, Any]) -> Callable[..
     return order
 
 
-@refuses_the_rest("store", "keys", "shared", "persistent")
 class RemoteStore(Store):
     """A client's handle for a store.
 
@@ -189,12 +187,10 @@ class RemoteStore(Store):
         return await self._change("operate", options, key, kind, op, args)
 
     async def get(self, key: str, *, type: Any = None, default: Any = None, **options: Any) -> Any:
-        typed.check_type(type)
+        if type is not None:
+            return await super().get(key, type=type, default=default, **options)
         found = await self._read_remote("get", {**options, "default": ()}, key)
-        if found == ():  # no stored value comes back as a tuple
-            return default
-        what = f"store {self.name!r}, key {key!r}"
-        return found if type is None else typed.read(found, type, what)
+        return default if found == () else found  # no stored value comes back as a tuple
 
     async def get_entry(self, key: str, **options: Any) -> Entry:
         return await self._read_remote("get_entry", options, key)
@@ -214,6 +210,11 @@ class RemoteStore(Store):
 
     def __repr__(self) -> str:
         return f"<Store {self.name!r} of a client>"
+
+
+_SHARED = "put delete cas promote operate get get_entry siblings read_crdt keys shared persistent"
+for _name, _refusal in refusals(Store, "store", _SHARED).items():
+    setattr(RemoteStore, _name, _refusal)
 
 
 class RemoteTypedStore(TypedStore, RemoteStore):

@@ -404,7 +404,7 @@ async def stop(call: Call, request: StopAgent) -> Stopped:
     Its state is deleted unless its class sets `keep_state`, and the agents that depend on it also
     stop. Returns 404 if the agent does not exist.
     """
-    name, stop = request.name, call.host.agents._stop  # pyright: ignore[reportPrivateUsage]
+    name, stop = request.name, call.host.runtime.agents.parts.agent_service.stop
     try:
         existed = await stop(name, request.reason, request.life or 0, **call.change)
     except NotFound:  # only the condition raises it

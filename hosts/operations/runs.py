@@ -308,9 +308,11 @@ async def get(call: Call, request: OneRun) -> dict[str, Any]:
     The result is in `answer` once the status is `done`. `not_undone` lists the steps that were not
     undone, and `suspended` says why the current code cannot replay the run.
     """
-    from quorate.hosts.runs.run import refresh_positions
+    from quorate.hosts.runs.run import service_of
+    from quorate.hosts.runs.run_handle_service import refresh_positions
 
-    await refresh_positions(call.host.runtime.group, [run := await find(call, request)])
+    run = await find(call, request)
+    await refresh_positions(call.host.runtime.group, [service_of(run)])
     return await described(run)
 
 

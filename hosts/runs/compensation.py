@@ -19,7 +19,7 @@ from quorate.hosts.agents.model.log_context import working
 from quorate.hosts.runs.child_links import Link, links_of
 from quorate.hosts.runs.function_refs import NAMELESS, resolve
 from quorate.hosts.runs.rows import UNDO, StepRow, kind_of, with_failed_undos
-from quorate.hosts.runs.run import Run
+from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.step_runner import RunningStep, StepRunner
 from quorate.hosts.runs.steps import StepCall
 
@@ -50,9 +50,9 @@ def _children_to_undo(activation: Activation, work: StepRunner) -> dict[str, Ste
     """Return an undo for each attached child with a failed undo, so that the parent shows it."""
     group, journal = activation.host.context.group, work.children.journal
 
-    async def undo(link: Link, child: Run[Any]) -> None:
+    async def undo(link: Link, child: RunHandleService) -> None:
         if link.retries < journal.run.retries:  # the parent has ended before, so retry the undo
-            await child.cancel()
+            await child.cancel({})
             await work.children.wait_ended(child.id)
         if child.not_undone():
             raise Refused(child.describe()["error"])
@@ -60,7 +60,7 @@ def _children_to_undo(activation: Activation, work: StepRunner) -> dict[str, Ste
     return {
         f"child {link.child}": StepCall(undo, (link, child), is_internal=True)
         for _, link in links_of(group.machine, journal.id)
-        if not link.detached and (child := Run[Any](group, link.child)).not_undone()
+        if not link.detached and (child := RunHandleService(group, link.child)).not_undone()
     }
 
 

@@ -26,7 +26,8 @@ from quorate.hosts.runs.index import (
     position_of,
 )
 from quorate.hosts.runs.rows import OVER, RUNS, STATUSES, RunRow, read_run, status_of, stored_run
-from quorate.hosts.runs.run import Run, refresh_positions
+from quorate.hosts.runs.run import Run, service_of
+from quorate.hosts.runs.run_handle_service import RunHandleService, refresh_positions
 from quorate.hosts.runs.sliced_pages import Slices, read_in_slices
 
 if TYPE_CHECKING:
@@ -126,7 +127,7 @@ class Listing:
     async def read(self, cursor: str, limit: int) -> Page[Run[Any]]:
         """Read the page after `cursor`, and ask the hosts where its open runs stand."""
         page = await read_in_slices(self.page(cursor, limit))
-        await refresh_positions(self._group, page)
+        await refresh_positions(self._group, list(map(service_of, page)))
         return page
 
     def may_be_long(self) -> bool:
@@ -167,7 +168,7 @@ class Listing:
                 own += ("" if run.status in OVER else POSITION_ROOM,)
                 fits = budget.take((*own, run.parent, described_children(group.machine, id_)))
                 if fits:
-                    found.append(Run(group, id_))
+                    found.append(Run(RunHandleService(group, id_)))
                     last = entry
                 if not fits or len(found) == limit:
                     return Page(found, query.cursor(last), revision + 1)

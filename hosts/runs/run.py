@@ -1,86 +1,29 @@
-"""`Run`: a handle for one run (durable workflow).
-
-Calls that are not awaited read this host's local copy. A change is applied only if the run has not
-changed in the meantime.
-"""
+"""`Run`: a handle for one run (durable workflow), on a host or a client."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Generator
-from contextlib import suppress
-from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack
 
-from quorate.core.calls.retry import OutcomeTracker
-from quorate.core.errors import NotCommitted, Refused
 from quorate.core.group.idempotency import WriteKeywords
-from quorate.core.machine import commands, results
-from quorate.core.machine.commands import Command
-from quorate.core.machine.machine import Machine
-from quorate.core.machine.write_batch import OPEN_RUNS
-from quorate.core.values import codec
-from quorate.hosts.runs import description
-from quorate.hosts.runs.call_scopes import (
-    BodyScope,
-    StepScope,
-    content_of,
-    current_scope,
-    put_until_answered,
-)
-from quorate.hosts.runs.concurrency_keys import QUEUED_MS
-from quorate.hosts.runs.counters import has_messages
-from quorate.hosts.runs.index import due_of
 from quorate.hosts.runs.result_metadata import read_result
-from quorate.hosts.runs.retention import is_being_deleted, next_deletes, next_erasures
-from quorate.hosts.runs.retry_plan import retry_writes, steps_of
+from quorate.hosts.runs.retention import next_erasures
 from quorate.hosts.runs.rows import (
-    ENDING,
-    MAIL,
-    OVER,
-    RUNS,
-    STEPS,
-    UNDO,
-    WRITES_AT_ONCE,
-    RunRow,
-    batches,
+    check_channel,
     check_name,
-    open_key,
-    opening,
-    read_run,
-    read_step,
-    status_of,
-    step_key,
-    stored_run,
-    unchanged,
-    waking,
-    without_failed_undos,
 )
-from quorate.hosts.runs.schedules import with_schedule_key
-from quorate.hosts.runs.step_gate import waiting_for
-from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page, timeline_of
+from quorate.hosts.runs.run_handle_service import RunHandleService
+from quorate.hosts.runs.timeline import PAGE_ENTRIES_MAX, check_page
 from quorate.hosts.runs.watch import (
     RunPieces,
     RunWatch,
-    answer_of,
-    catch_up,
-    check_suspension,
-    find_run,
-    is_reported,
-    wait_caught_up,
 )
 from quorate.hosts.user_code.value_validation import VALUE_BYTES_MAX, encoded
 
 if TYPE_CHECKING:
-    from quorate.core.group.group import Group
-    from quorate.core.machine.records import KvRecord
+    pass
 
 R = TypeVar("R")
-TRIES: Final = 20
-MESSAGES_MAX: Final = 1000
-"""How many messages a run can be sent until `continue_as_new`."""
-Changes = tuple[list[Any], list[commands.Command]]
-"""The comparisons and the writes of a transaction."""
 
 
 class Run(Awaitable[R], Generic[R]):
@@ -101,20 +44,15 @@ class Run(Awaitable[R], Generic[R]):
         ```
     """
 
-    __slots__ = ("_etag", "_group", "_made", "_reported", "id")
+    __slots__ = ("_made", "_service", "id")
 
-    def __init__(self, group: Group, id_: str, made: Callable[[Any], Any] | None = None) -> None:
+    def __init__(self, service: RunHandleService, made: Callable[[Any], Any] | None = None) -> None:
         """`made(plain)` converts the result to the method's annotated return type."""
-        self._group = group
+        self._service = service
         self._made = made
-        self._etag = ""
-        self._reported: tuple[description.Position | None, float] = None, 0.0
-        self.id = id_
+        self.id = service.id
 
     # --- status -----------------------------------------------------------------------------------
-
-    def _find(self) -> tuple[KvRecord, RunRow]:
-        return find_run(self._group, self.id)
 
     @property
     def status(self) -> str:
@@ -126,9 +64,7 @@ class Run(Awaitable[R], Generic[R]):
         Raises:
             NotFound: There is no such run.
         """
-        _, run = self._find()
-        waits = due_of(self._group.machine, self.id, run) > self._group.time.now_ms()
-        return status_of(run, waits=waits)
+        return self._service.status
 
     def describe(self) -> dict[str, Any]:
         """Describe the run, from this host's local copy.
@@ -147,17 +83,7 @@ class Run(Awaitable[R], Generic[R]):
         Raises:
             NotFound: There is no such run.
         """
-        _, run = self._find()
-        fields = description.describe(self._group, self.id, run, self.status, self._position(run))
-        return fields | {"not_undone": self.not_undone()}
-
-    def _position(self, run: RunRow) -> description.Position:
-        if run.status in OVER:
-            return description.Position()
-        position, valid_until = self._reported
-        if position and self._group.clock.monotonic() < valid_until:
-            return position
-        return description.stored_position(self._group.machine, self.id, run.agent)
+        return self._service.describe()
 
     async def timeline(
         self,
@@ -184,11 +110,7 @@ class Run(Awaitable[R], Generic[R]):
             Unavailable: The cluster did not answer in time.
         """
         check_page(offset, limit)
-        await self._group.read_point("linearizable", timeout)
-        found = await timeline_of(self._group, self.id, offset, limit, timeout)
-        if found["host"]:
-            await refresh_positions(self._group, [self])
-        return self.describe() | found | {"waits_at": [*self._position(self._find()[1]).waits_at]}
+        return await self._service.timeline(offset, limit, timeout)
 
     def not_undone(self) -> list[str]:
         """List the steps whose undo has failed, or never ran because the agent has stopped.
@@ -198,18 +120,7 @@ class Run(Awaitable[R], Generic[R]):
         Returns:
             The names of the steps.
         """
-        prefix = step_key(self.id, UNDO)
-        rows = ((row, read_step(row.value)) for row in self._group.machine.kv_rows(prefix, STEPS))
-        names = [row.key[len(prefix) :] for row, step in rows if step and step.error is not None]
-        run = stored_run(self._group.machine, self.id)
-        if run and run.may_be_orphaned:
-            steps = steps_of(self._group.machine, self.id)
-            names += [
-                name
-                for name, step in steps.items()
-                if step.undo and step.value and UNDO + name not in steps
-            ]
-        return names
+        return self._service.not_undone()
 
     # --- waiting ----------------------------------------------------------------------------------
 
@@ -217,30 +128,7 @@ class Run(Awaitable[R], Generic[R]):
         return self._answer().__await__()
 
     async def _answer(self) -> R:
-        scope = current_scope()
-        is_child = scope is not None and self.id in scope.started
-        if isinstance(scope, StepScope) and not is_child:
-            await wait_caught_up(self._group, self.id)
-            if self.status == "failed":
-                await scope.children.resume_awaited(self.id)
-        value = await (scope.result(self.id) if scope and is_child else self._plain_answer())
-        return read_result(value, self._made)
-
-    async def _plain_answer(self) -> Any:
-        group = self._group
-        await wait_caught_up(group, self.id)
-        while True:
-            with (
-                group.subscriptions.under("kv", self.id, RUNS) as notification,
-                waiting_for(self.id),
-            ):
-                _, run = self._find()
-                if run.status in OVER:
-                    return answer_of(group, run)
-                group.check_running()
-                await (
-                    check_suspension(group, self.id) if is_reported(run) else notification.wait()
-                )
+        return read_result(await self._service.answer(), self._made)
 
     # --- changes ----------------------------------------------------------------------------------
 
@@ -264,85 +152,7 @@ class Run(Awaitable[R], Generic[R]):
             Unavailable: The cluster did not answer in time.
         """
         what = f"{check_name(name)!r} for run {self.id!r}"
-        data = codec.dumps([name, encoded(value, what, VALUE_BYTES_MAX)])
-        scope, send = current_scope(), partial(self._send, name, data)
-        if id_ := change.get("request_id"):
-            send = partial(self._send_checked, name, data, id_)
-        if isinstance(scope, BodyScope) and scope.records("send"):
-            options: list[object] = [self.id, change.get("request_id")]
-            content = content_of(f"{name!r} of a run", options, _without_details(data))
-            await scope.put(scope.name("send", content), content, change, send)
-        elif scope is not None:
-            # A generated ID must not displace the user's IDs that `continue_as_new` remembers.
-            generated = self._message_key(None)
-            repeat = send if id_ else partial(self._send, name, data, key=generated)
-            await put_until_answered(repeat, change, id_ or generated.rpartition("*")[2])
-        else:
-            await send(change)
-
-    def _message_key(self, request_id: str | None) -> str:
-        name = f"={request_id}" if request_id else f"{self._group.rng.getrandbits(80):020x}"
-        return step_key(self.id, name)
-
-    async def _send_checked(self, name: str, data: bytes, id_: str, change: WriteKeywords) -> None:
-        """Send under the caller's own ID, unless that belongs to another message."""
-        group, now = self._group, self._group.clock.monotonic
-        until = now() + group.seconds(change.get("timeout"))
-
-        async def bind(left_s: float) -> None:
-            await group.read_point("linearizable", left_s)
-            scope = f"send\0{self.id}\0{self._find()[1].at_ms}"
-            intent = [name, codec.canonical(codec.loads(data)[1])]
-            nothing, left_s = commands.txn((), ()), max(0.0, until - now())
-            await group.once.propose(scope, nothing, 0, left_s, id_, intent=intent)
-
-        await group.once.again(bind, **change)
-        await self._send(name, data, {**change, "timeout": max(0.0, until - now())})
-
-    async def _send(self, name: str, data: bytes, change: WriteKeywords, key: str = "") -> None:
-        group = self._group
-        named = group.once.name(change.get("request_id"), change.get("retry"))
-        key = key or self._message_key(named)
-        ending = step_key(self.id, ENDING)
-
-        def changes(run: RunRow) -> Changes | None:
-            if group.machine.kv_get(key, MAIL) is not None:
-                return None
-            if run.status in OVER:
-                sent = group.machine.kv_rows(f"{self.id}*", MAIL)
-                if _without_details(data) in (_without_details(row.value) for row in sent):
-                    return None  # a restarted program repeats it
-                raise Refused(f"run {self.id!r} is {run.status} already; {name!r} was not sent")
-            mark = group.machine.kv_get(ending, STEPS)  # a run that went on has left it empty
-            if run.error is not None or (mark and read_step(mark.value)):
-                raise Refused(f"run {self.id!r} is ending; {name!r} was not sent")
-            if has_messages(group, self.id, run, MESSAGES_MAX):
-                raise Refused(
-                    f"run {self.id!r} was already sent {MESSAGES_MAX} messages; call "
-                    "quorate.continue_as_new() in the run before sending more"
-                )
-            compares, writes = self._waking(run)
-            new = commands.compare(key, "exists", "=", False, ns=MAIL)
-            is_open = commands.compare(
-                ending, "version", "=", mark.version if mark else 0, ns=STEPS
-            )
-            return [new, is_open, *compares], [commands.put(key, data, ns=MAIL), *writes]
-
-        change["request_id"] = named
-        await group.once.again(partial(self._change, changes, len(data)), **change)
-
-    def _waking(self, run: RunRow) -> Changes:
-        """Return the changes that wake the run on its host without making it begin early."""
-        key = open_key(run.agent, self.id)
-        listed = self._group.machine.kv_get(key, OPEN_RUNS)
-        due_ms: int = 0 if listed is None else codec.loads(listed.value)
-        is_held = due_ms in (run.start_ms, QUEUED_MS)
-        if listed is None or not due_ms or (listed.version > 1 and not is_held):
-            return [], [waking(self.id, run)]
-        same = commands.compare(key, "value", "=", listed.value, ns=OPEN_RUNS)
-        if is_held:
-            return [same], [waking(self.id, run, due_ms)]
-        return [same], opening(self.id, run._replace(start_ms=due_ms), due_ms)
+        await self._service.send(name, encoded(value, what, VALUE_BYTES_MAX), change)
 
     async def cancel(self, **change: Unpack[WriteKeywords]) -> None:
         """Cancel the run and undo its steps. If it has already ended, only retry failed undos.
@@ -354,50 +164,7 @@ class Run(Awaitable[R], Generic[R]):
             NotFound: There is no such run.
             Unavailable: The cluster did not answer in time.
         """
-
-        def changes(run: RunRow) -> Changes | None:
-            self._check_etag(run)
-            if run.status not in OVER:
-                return [], opening(self.id, run._replace(cancelled=True), 0)
-            names = self.not_undone()
-            if run.error is None or not names or is_being_deleted(self._group.machine, self.id):
-                return None
-            error = without_failed_undos(run.error, names)
-            again = run._replace(status="running", error=error, retries=run.retries + 1)
-            keys = [step_key(self.id, UNDO + name) for name in names[:WRITES_AT_ONCE]]
-            return [], [*(commands.delete(key, STEPS) for key in keys), *opening(self.id, again, 0)]
-
-        await self._group.once.again(partial(self._change, changes, 0), **change)
-
-    def _check_etag(self, run: RunRow) -> None:
-        if self._etag and self._etag != run.etag:
-            raise Refused(
-                f"run {self.id!r} has changed, and is now {self.status}; nothing was done"
-            )
-
-    async def _change(
-        self, changes: Callable[[RunRow], Changes | None], size_bytes: int, left_s: float
-    ) -> None:
-        """Apply `changes(run)` with optimistic concurrency. If it returns None, do nothing."""
-        group = self._group
-        until = group.clock.monotonic() + left_s
-        await catch_up(group, self.id, left_s)
-        for _ in range(TRIES):
-            record, run = self._find()
-            wanted = changes(run)
-            if wanted is None or await self._if_same(record, wanted, size_bytes, until):
-                return
-        raise Refused(
-            f"run {self.id!r} kept changing concurrently; nothing was done, so retry the call"
-        )
-
-    async def _if_same(self, record: KvRecord, to: Changes, size_bytes: int, until: float) -> bool:
-        _, _, answer = await self._group.propose(
-            commands.txn([unchanged(record), *to[0]], to[1]),
-            size_bytes + len(record.value) + 500 * len(to[1]),
-            max(0.0, until - self._group.clock.monotonic()),
-        )
-        return bool(results.raise_for(answer, f"run {self.id!r}")[1])
+        await self._service.cancel(change)
 
     async def retry(self, step: str = "", **change: Unpack[WriteKeywords]) -> None:
         """Resume a run that has failed, was cancelled or is suspended.
@@ -416,43 +183,7 @@ class Run(Awaitable[R], Generic[R]):
                 Or its schedule has switched to `overlap=False`, and an earlier run is still open.
             Unavailable: The cluster did not answer in time.
         """
-        once = self._group.once
-        named = change["request_id"] = once.name(change.get("request_id"), change.get("retry"))
-        await once.again(partial(self._retry, step, named or ""), **change)
-
-    async def _retry(self, step: str, request_id: str, left_s: float) -> None:
-        group = self._group
-        until = group.clock.monotonic() + left_s
-        await group.read_point("linearizable", left_s)
-        record, run = self._find()
-        if request_id and request_id == run.retried:
-            return
-        self._check_etag(run)
-        if is_being_deleted(group.machine, self.id):
-            raise Refused(f"run {self.id!r} is being deleted, so it cannot be retried")
-        is_suspended = bool(run.suspended) and not run.cancelled
-        if run.status not in ("failed", "cancelled") and not is_suspended:
-            if run.was_suspended and not step:
-                return  # it has resumed by itself
-            raise Refused(
-                f"run {self.id!r} is {run.status}: only a failed, cancelled or suspended run can "
-                "be retried"
-            )
-        rows, now_ms = steps_of(group.machine, self.id), group.time.now_ms()
-        again = run.reopened()._replace(retried=request_id, was_suspended=is_suspended)
-        if not is_suspended:
-            again = with_schedule_key(group, again)
-        if is_suspended and not step:  # only another replay, whose calls must match their links
-            groups, again = [], again._replace(retries=run.retries)
-        else:
-            groups = retry_writes(self.id, run, rows, step, now_ms)
-        last = [*(groups.pop() if groups else ()), *opening(self.id, again, 0)]
-        for at, writes in enumerate(batches([*groups, last])):
-            with OutcomeTracker(may_be_applied=at > 0):
-                if await self._if_same(record, ([], writes), 0, until):
-                    continue
-                if step or not is_suspended:
-                    raise Refused(f"another caller changed run {self.id!r} meanwhile")
+        await self._service.retry(step, change)
 
     async def delete(self, *, timeout: float | None = None) -> bool:
         """Delete a run that has ended, with its steps, messages and output.
@@ -469,37 +200,7 @@ class Run(Awaitable[R], Generic[R]):
             Refused: The run has not ended.
             Unavailable: The cluster did not answer in time. Repeating the call is safe.
         """
-        return await self._remove(next_deletes, timeout)
-
-    async def _remove(
-        self, next_writes: Callable[[Machine, KvRecord], list[Command]], timeout: float | None
-    ) -> bool:
-        """Write to an ended run until it is gone or nothing is left. Return whether it existed."""
-        group, seconds = self._group, self._group.seconds(timeout)
-        until = group.clock.monotonic() + seconds
-        await group.read_point("linearizable", seconds)
-        first = record = group.machine.kv_get(self.id, RUNS)
-        outcome = OutcomeTracker()
-        while first and record and record.create_revision == first.create_revision:
-            run = read_run(record.value)
-            if run.status not in OVER:
-                raise Refused(f"run {self.id!r} has not ended: cancel it, or wait for its end")
-            key = open_key(run.agent, self.id)
-            if group.machine.kv_get(key, OPEN_RUNS) is None:
-                if not (writes := next_writes(group.machine, record)):
-                    break
-                with outcome:
-                    outcome.may_be_applied |= await self._if_same(record, ([], writes), 0, until)
-            elif (left_s := until - group.clock.monotonic()) > 0:
-                # Its host may still repeat the write that ended it.
-                with group.subscriptions.under("kv", key, OPEN_RUNS) as changes:
-                    group.check_running()
-                    with suppress(TimeoutError):
-                        await asyncio.wait_for(changes.wait(), left_s)
-            else:
-                raise NotCommitted(f"the host of run {self.id!r} has not released it yet: retry")
-            record = group.machine.kv_get(self.id, RUNS)
-        return first is not None
+        return await self._service.delete(timeout)
 
     def watch(self, *, after: int = 0) -> RunWatch:
         """Follow the run's steps as they finish.
@@ -513,7 +214,7 @@ class Run(Awaitable[R], Generic[R]):
         Raises:
             UsageError: `after` is not a cursor.
         """
-        return RunWatch(self._group, self.id, after)
+        return self._service.watch(after)
 
     def pieces(self, *, after: int = 0, channel: str = "") -> RunPieces:
         """Stream the items that the run's steps emit with `quorate.emit`.
@@ -529,32 +230,24 @@ class Run(Awaitable[R], Generic[R]):
         Raises:
             UsageError: `after` is not a non-negative integer, or there is no such channel.
         """
-        return RunPieces(self._group, self.id, after, channel)
+        check_channel(channel)
+        return self._service.pieces(after, channel)
 
     def __repr__(self) -> str:
         return f"<Run {self.id!r}>"
 
 
+def service_of(run: Run[Any]) -> RunHandleService:
+    """Return the service behind a host's handle."""
+    return run._service  # pyright: ignore[reportPrivateUsage]
+
+
 async def erase(run: Run[Any]) -> None:
     """Delete all that an ended run contains. Unlike after `Run.delete`, its ID stays in use."""
-    await run._remove(next_erasures, None)  # pyright: ignore[reportPrivateUsage]
-
-
-def _without_details(message: bytes) -> bytes:
-    """Return the form of a stored message that all equal messages share."""
-    name, value = codec.loads(message)
-    return codec.dumps([name, codec.without_details(value)])
-
-
-async def refresh_positions(group: Group, runs: list[Run[Any]]) -> None:
-    """Give each handle the position that the run's host reports."""
-    positions = await description.ask_positions(group, [run.id for run in runs])
-    valid_until = group.clock.monotonic() + description.REPORT_VALID_S
-    for run in runs:
-        run._reported = positions.get(run.id), valid_until  # pyright: ignore[reportPrivateUsage]
+    await service_of(run).remove(next_erasures, None)
 
 
 def require_etag[R](run: Run[R], etag: str) -> Run[R]:
     """Make `cancel` and `retry` of a new handle raise `Refused` if the run has another `etag`."""
-    run._etag = etag  # pyright: ignore[reportPrivateUsage]
+    service_of(run).etag = etag
     return run

@@ -30,6 +30,7 @@ from quorate.hosts.runs.concurrency_keys import (
 )
 from quorate.hosts.runs.listing import Listing, Query
 from quorate.hosts.runs.run import Run
+from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.schedule_times import ScheduleRow
 from quorate.hosts.runs.schedules import (
     BODY_BYTES_MAX,
@@ -96,7 +97,7 @@ class RunService:
         self._group = world.group
         self._here = here
         self._directory = directory
-        self.handle: Callable[..., Run[Any]] = partial(Run, world.group)
+        self.handle = partial(RunHandleService, world.group)
 
     async def start(
         self, call: RunCall, start: RunStart, timeout: float | None, retry: Retry | int | None
@@ -108,7 +109,7 @@ class RunService:
             if child := await call.start_child(
                 named, delay_s, key, limit, not self._starts_children
             ):
-                return self.handle(child, made)
+                return Run(self.handle(child), made)
 
         async def attempt(left_s: float) -> None:
             left_s = await self._prepare(call, left_s, is_timed=bool(delay_s or key), key=key)
@@ -127,7 +128,7 @@ class RunService:
             self._group.once.again, attempt, timeout=timeout, request_id=id_, retry=retry
         )
         await (until_answered(begin, has_timeout=bool(timeout)) if current_scope() else begin())
-        return self.handle(id_, made)
+        return Run(self.handle(id_), made)
 
     async def _prepare(
         self, call: RunCall, left_s: float, *, is_timed: bool, key: str = ""

@@ -290,11 +290,11 @@ class Runs(PublicApi):
         Raises:
             UsageError: The ID is invalid.
         """
-        return self._service.handle(check_id(id), None)
+        return Run(self._service.handle(check_id(id)))
 
     def known(self, id_: str, options: dict[str, Any] | None) -> Run[Any]:
         """Return the run that a call with these options started, with a typed result."""
-        return self._service.handle(id_, converter_of((options or {}).get(KNOWN)))
+        return Run(self._service.handle(id_), converter_of((options or {}).get(KNOWN)))
 
     async def answer_of(self, started: RunStarted, options: dict[str, Any] | None) -> Any:
         """Wait for the result of a call that started a run. Raises `RunStarted` at its timeout."""

@@ -33,7 +33,6 @@ from quorate.hosts.runs.rows import (
     STEPS,
     Piece,
     RunRow,
-    check_channel,
     events_key,
     pieces_key,
     read_events,
@@ -261,7 +260,6 @@ class RunPieces(_Follower):
 
     def __init__(self, group: Group, id_: str, after: int, channel: str = "") -> None:
         super().__init__(group, id_, after)
-        check_channel(channel)
         self._row: deque[Piece] = deque()
         self._prefix = f"{id_}*!" if channel else f"{id_}*"
         self._key, self._read = (events_key, read_events) if channel else (pieces_key, read_pieces)

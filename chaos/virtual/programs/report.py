@@ -12,8 +12,8 @@ from quorate.chaos.virtual.programs.history import History, Violation
 from quorate.chaos.virtual.programs.printer import listing
 from quorate.core.errors import QuorateError
 from quorate.core.values import codec
+from quorate.hosts.runs.retry_plan import steps_of
 from quorate.hosts.runs.rows import RUNS, read_run
-from quorate.hosts.runs.run import steps_of
 
 TIMELINE_LINES_MAX = 600
 VIOLATIONS_MAX = 8

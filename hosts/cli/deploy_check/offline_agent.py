@@ -25,6 +25,7 @@ from quorate.hosts.agents.state.keys import Keys, scope_of
 from quorate.hosts.agents.state.memory import AgentMemory
 from quorate.hosts.agents.state.options import read_level
 from quorate.hosts.api.agent import Agent
+from quorate.hosts.api.agent_service import AgentService
 from quorate.hosts.api.agents import Agents
 from quorate.hosts.cli.deploy_check.backup_runs import Snapshot
 from quorate.hosts.runs import proxy_interceptor
@@ -58,6 +59,7 @@ class _Agents(Agents):
     def __init__(self, classes: Classes, calls: _Absent, refuse: Refuse) -> None:
         self._classes = classes
         self._calls = cast(Any, calls)
+        self._known_class = AgentService.known_class
         self._proxies = {}
         self._refuse = refuse
 

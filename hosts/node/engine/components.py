@@ -48,6 +48,7 @@ from quorate.hosts.agents.reminders.reminders import Reminders
 from quorate.hosts.agents.reminders.timers import Timers
 from quorate.hosts.agents.state.states import AgentStates
 from quorate.hosts.api.agent import Agent, AgentServices
+from quorate.hosts.api.agent_service import AgentService
 from quorate.hosts.api.agents import Agents
 from quorate.hosts.api.peer_requests import AgentRpc
 from quorate.hosts.api.stored_starts import start_stored
@@ -65,6 +66,7 @@ from quorate.hosts.runs.run_purger import RunPurger
 from quorate.hosts.runs.run_service import RunService
 from quorate.hosts.runs.runs import Runs
 from quorate.hosts.runs.schedules import Schedules
+from quorate.hosts.topics.topic_service import TopicService
 from quorate.hosts.topics.topics import Topics
 
 
@@ -110,11 +112,11 @@ class AgentComponents:
             drainer=self.drain,
             check_hosts=check_hosts,
         )
-        self.agents = Agents(
+        self.agent_service = AgentService(
             context,
             self,
             calls=self.calls,
-            dead_letters=lambda name: [
+            read_letters=lambda name: [
                 *self.dead_letters.all(),
                 *self.durable_messages.dead_letters.read(name),
             ],
@@ -126,8 +128,8 @@ class AgentComponents:
             topics=topics,
             reports=self._reports,
             statistics=statistics,
-            jobs=queues,
         )
+        self.agents = Agents(context.group, self.agent_service, queues, TopicService(topics))
         self.activations.services = AgentServices(
             self.agents,
             self.reminders,

@@ -14,6 +14,7 @@ from quorate.hosts.agents.model.envelope import error_of
 from quorate.hosts.agents.model.signatures import PASS_THROUGH
 from quorate.hosts.runs.listing import describe_all
 from quorate.hosts.runs.run import Run
+from quorate.hosts.runs.run_handle_service import RunHandleService
 from quorate.hosts.runs.runs import read_page
 from quorate.hosts.runs.watch import find_run
 from quorate.hosts.server.rpc.agents import Message, opened
@@ -82,7 +83,9 @@ async def describe(call: Call, run: str) -> Any:
 
 async def answer(call: Call, run: str) -> Any:
     try:
-        value = await Run[Any](call.host.runtime.group, check_id(run), PASS_THROUGH.made)
+        value = await Run[Any](
+            RunHandleService(call.host.runtime.group, check_id(run)), PASS_THROUGH.made
+        )
     except QuorateError as error:
         if not _is_its_own(call, run, error):
             raise

@@ -218,7 +218,7 @@ async def stored_bytes(gap_s, *, kills=False):
             *deltas, _ = [event async for event in ai.events_of(run, after=after)]
             assert [delta.text for delta in deltas] == TOKENS[after:]
         assert len(ASKED) == 1 + kills
-        machine = run._group.machine
+        machine = run._service._group.machine
         rows = [row for ns in (RUNS, STEPS, PIECES) for row in machine.kv_rows(run.id, ns)]
         return sum(len(row.key) + len(row.value) + 50 for row in rows)  # 50 for its header
 

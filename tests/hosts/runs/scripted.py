@@ -7,8 +7,8 @@ import quorate
 from quorate.chaos.virtual.cluster import VirtualCluster
 from quorate.core.machine import commands
 from quorate.core.values import codec
+from quorate.hosts.runs.retry_plan import steps_of
 from quorate.hosts.runs.rows import STEPS, stamped, step_key
-from quorate.hosts.runs.run import steps_of
 from tests.hosts.runs.hosts import pause
 from tests.scenarios import FAST, run_scenario
 
@@ -101,7 +101,7 @@ class Stage:
         await pause(wait_s)
 
     def rows(self):
-        return steps_of(self.run._group.machine, "r")
+        return steps_of(self.run._service._group.machine, "r")
 
     def in_memory(self):
         hosts = self.cluster.hosts.values()
@@ -114,7 +114,7 @@ class Stage:
             if not name.startswith("~timer") and row.until_ms < 1 << 52:
                 data = stamped(codec.dumps(list(row[:RELEASED_FIELDS])))
                 command = commands.put(step_key("r", name), data, ns=STEPS)
-            await self.run._group.propose(command, 1000, None)
+            await self.run._service._group.propose(command, 1000, None)
 
 
 @asynccontextmanager

@@ -9,7 +9,7 @@ import quorate
 from quorate.core.machine.machine import Machine
 from quorate.hosts.agents.reminders.delivery import Deliveries
 from quorate.hosts.runs import execution, local_runs
-from quorate.hosts.runs import run as handles
+from quorate.hosts.runs import run_handle_service as handles
 from quorate.hosts.runs.rows import MAIL, STEPS
 from quorate.hosts.runs.waits import Wait, Waits
 from tests.hosts.runs.hosts import pause

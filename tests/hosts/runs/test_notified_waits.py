@@ -50,7 +50,7 @@ async def test_delete_waits_until_the_host_has_released_the_run(monkeypatch):
     async with stage(1) as one:
         await one.start(lambda _: step("ship"))
         monkeypatch.setattr(LocalRuns, "_look_up", lambda *_: None)
-        group, key = one.run._group, open_key("one", "r")
+        group, key = one.run._service._group, open_key("one", "r")
         await group.propose(commands.put(key, codec.encode_value(0), ns=OPEN_RUNS), 100, None)
         with pytest.raises(NotCommitted, match="has not released it"):
             await one.run.delete(timeout=0.2)

@@ -157,7 +157,7 @@ async def test_no_step_starts_after_its_deadline(stage, /, limit, is_recorded):
     if not is_recorded:
         assert "~timer 1" in stage.rows()
         erase = commands.delete(step_key("r", "~timer 1"), STEPS)
-        await stage.run._group.propose(erase, 100, None)
+        await stage.run._service._group.propose(erase, 100, None)
     await stage.replay()
     await stage.run.send("close")
     await stage.run

@@ -7,7 +7,7 @@ import pytest
 from quorate.core.errors import NotFound, OutcomeUnknown, Refused, UsageError
 from quorate.core.group.agent_commands import Bindings
 from quorate.hosts.runs import concurrency_keys, retention, rows
-from quorate.hosts.runs.run import Run
+from quorate.hosts.runs.run_handle_service import RunHandleService
 from tests.hosts.cli.deploy_check.clusters import running
 from tests.hosts.runs.hosts import pause
 from tests.hosts.runs.stored import commit, writes_of
@@ -87,7 +87,7 @@ async def test_an_open_run_is_not_deleted():
 
 async def test_the_leader_finishes_an_interrupted_deletion_and_the_run_is_not_retried(monkeypatch):
     async with running(hosts=1) as cluster:
-        host, if_same, calls = cluster.hosts["a"], Run._if_same, []
+        host, if_same, calls = cluster.hosts["a"], RunHandleService._if_same, []
         await commit(host, parts_of("r", 300))
         await commit(
             host, [writes_of("r", "failed", host.runtime.group.time.now_ms(), indexed=True)]
@@ -99,7 +99,7 @@ async def test_the_leader_finishes_an_interrupted_deletion_and_the_run_is_not_re
                 raise OutcomeUnknown("injected")
             return await if_same(*args)
 
-        monkeypatch.setattr(Run, "_if_same", fail_the_third)
+        monkeypatch.setattr(RunHandleService, "_if_same", fail_the_third)
         with pytest.raises(OutcomeUnknown):
             await host.runs.get("r").delete()
         with pytest.raises(Refused, match="being deleted"):

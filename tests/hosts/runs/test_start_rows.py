@@ -16,7 +16,7 @@ async def test_first_step_needs_no_commit_after_the_start(stage, /):
     await stage.agent.reserved()
     await stage.start(lambda _: step("one"))
     assert await stage.run == "one"
-    machine = stage.run._group.machine
+    machine = stage.run._service._group.machine
     begun = machine.kv_get(step_key("r", BEGUN), STEPS)
     assert begun.mod_revision == machine.kv_get("r", RUNS).create_revision
 
@@ -43,7 +43,7 @@ async def test_arguments_last_as_long_as_the_run(stage, /, monkeypatch, is_inlin
     if is_inline:
         monkeypatch.setattr(local_runs, "INLINE_ARGUMENTS_BYTES_MAX", 1 << 20)
     await stage.start(lambda *_: quorate.step("one", fail, "one"), TEXT)
-    machine = stage.run._group.machine
+    machine = stage.run._service._group.machine
     assert stage.run.status == "failed"
     assert (TEXT.encode() in machine.kv_get("r", RUNS).value) == is_inline
     assert (await stage.run.timeline())["args"] == [TEXT]
