@@ -71,14 +71,12 @@ def evaluate(
     return found
 
 
-def never_acknowledged(experiment: Experiment, calls: Sequence[Call]) -> list[str]:
+def never_acknowledged(experiment: Experiment, calls: Sequence[Call]) -> Iterator[str]:
     """Describe each kind of operation of the mix that did not succeed even once, and why."""
-    found: list[str] = []
     for level, kind in dict.fromkeys((one.level, one.kind) for one in experiment.operations):
         made = [call for call in calls if (call.level, call.f) == (level, kind)]
         if not any(call.outcome == "ok" for call in made):
-            found.append(f"none of {len(made)} {level} {kind}s was acknowledged{_why(made)}")
-    return found
+            yield f"none of {len(made)} {level} {kind}s was acknowledged{_why(made)}"
 
 
 def _why(calls: Iterable[Call]) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, cast
@@ -67,7 +67,7 @@ def read_mix(
 
 def _operation(
     source: Source, index: int, table: Mapping[str, Any], hosts: Sequence[str], folder: Path
-) -> list[Operation]:
+) -> Iterator[Operation]:
     place = ("operations", index)
     kinds = [kind for kind in KEYS if kind in table]
     if len(kinds) != 1:
@@ -82,20 +82,18 @@ def _operation(
         if key in table and key in known:
             with source.at(*place, key):
                 fields[name] = parse(table[key])
-    found: list[Operation] = []
     with source.at(*place, kind):
         if kind == "call":
-            found.append(_call(table[kind], fields, folder))
+            yield _call(table[kind], fields, folder)
         elif kind == "read":
             name = "linearizable" if table[kind] == "strong" else table[kind]
             level = parse_values.choice(name, "read level", READ_LEVELS)
             if (level == "bounded") != ("staleness" in table):
                 raise UsageError('a bounded read, and only that, needs staleness = "500 ms" or so')
-            found.append(Operation(kind, level, **fields))
+            yield Operation(kind, level, **fields)
         else:
             level = parse_values.choice(table[kind], "write level", WRITE_LEVELS)
-            found.append(Operation(kind, level, store=level, **fields))
-    return found
+            yield Operation(kind, level, store=level, **fields)
 
 
 def _parsers(hosts: Sequence[str]) -> dict[str, tuple[str, Callable[[Any], Any]]]:

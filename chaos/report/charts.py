@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from quorate.chaos.report import units
 from quorate.chaos.report.canvas import Canvas
@@ -138,26 +138,24 @@ def _decades(found: Mapping[str, Sequence[Latency | None]]) -> tuple[int, int]:
 
 def _spreads(
     canvas: Canvas, cells: Grid, row: Sequence[Latency | None], at: Height, style: str
-) -> list[str]:
+) -> Iterator[str]:
     """Draw the band between the median and the 99th percentile, with the maxima as dots."""
-    parts: list[str] = []
     for run in _runs(row):
         points = [(canvas.x((cells.begin(b) + cells.stop(b)) / 2), s) for b, s in run]
         lower = [f"{number(x)},{number(at(s.p50))}" for x, s in points]
         upper = [f"{number(x)},{number(at(s.p99))}" for x, s in points]
         if len(run) == 1:
             x, s = points[0]
-            parts.append(tag("line", x1=x, x2=x, y1=at(s.p50), y2=at(s.p99), class_=f"p99 {style}"))
-            parts.append(tag("circle", cx=x, cy=at(s.p50), r=1.6, class_=f"worst {style}"))
+            yield tag("line", x1=x, x2=x, y1=at(s.p50), y2=at(s.p99), class_=f"p99 {style}")
+            yield tag("circle", cx=x, cy=at(s.p50), r=1.6, class_=f"worst {style}")
         else:
             band = f"M{' '.join((*lower, *reversed(upper)))}Z"
-            parts.append(tag("path", d=whole(band), class_=f"spread {style}"))
-            parts.append(tag("path", d=whole(f"M{' '.join(upper)}"), class_=f"p99 {style}"))
-            parts.append(tag("path", d=whole(f"M{' '.join(lower)}"), class_=f"p50 {style}"))
+            yield tag("path", d=whole(band), class_=f"spread {style}")
+            yield tag("path", d=whole(f"M{' '.join(upper)}"), class_=f"p99 {style}")
+            yield tag("path", d=whole(f"M{' '.join(lower)}"), class_=f"p50 {style}")
         dots = join(tag("circle", cx=x, cy=at(s.most), r=1.3) for x, s in points if s.most > s.p99)
         if dots:
-            parts.append(tag("g", dots, class_=f"worst {style}"))
-    return parts
+            yield tag("g", dots, class_=f"worst {style}")
 
 
 def _runs(row: Sequence[Latency | None]) -> list[list[tuple[int, Latency]]]:

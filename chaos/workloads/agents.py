@@ -6,6 +6,7 @@ effect of a superseded epoch. When an owner stops, its children stop on every ho
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.live.cluster.client import here
@@ -172,8 +173,7 @@ def check_families(history: History) -> Verdict:
 
 def _orphans(
     living: Operation, owner_of: dict[Any, Key], ended: dict[Key, Operation]
-) -> list[Anomaly]:
-    found: list[Anomaly] = []
+) -> Iterator[Anomaly]:
     for name in living.result:
         end = ended.get(owner_of.get(name, name))
         if end is not None and end.ended < living.invoked:
@@ -182,5 +182,4 @@ def _orphans(
                 f"{what} still exists at {living.where} on {living.host}: {name!r}, "
                 f"after the stop at {end.where}"
             )
-            found.append(Anomaly("orphan", text, (end, living)))
-    return found
+            yield Anomaly("orphan", text, (end, living))

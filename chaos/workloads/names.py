@@ -6,7 +6,7 @@ external resource never accepts a lower epoch, and a linearizable lookup is neve
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from quorate.chaos.workloads.fencing_checker import with_highest_grant
@@ -104,11 +104,9 @@ def _binding(op: Operation) -> tuple[Any, int] | None:
     return (op.result[0], int(op.result[1])) if op.f == "look" else None
 
 
-def _stale(lookups: list[Operation], grants: list[Operation]) -> list[Anomaly]:
+def _stale(lookups: list[Operation], grants: list[Operation]) -> Iterator[Anomaly]:
     """Check that no linearizable lookup sees an epoch below one acknowledged before it began."""
-    found: list[Anomaly] = []
     for op, before in with_highest_grant(lookups, grants):
         if op.level == "linearizable" and (seen := _binding(op)) and seen[1] < before.result:
             text = f"{op.key!r}: {op.where} shows epoch {seen[1]} after {before.result} was bound"
-            found.append(Anomaly("stale-binding", text, (before, op)))
-    return found
+            yield Anomaly("stale-binding", text, (before, op))

@@ -7,6 +7,7 @@ must be handled in order.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -107,31 +108,31 @@ class QueueWorkload(Workload):
         return evaluated("queue", len(history.operations), found, history=history, unknown=doubts)
 
 
-def _wrong(key: Key, final: Operation, pushes: dict[tuple[str, int], Operation]) -> list[Anomaly]:
-    found: list[Anomaly] = []
+def _wrong(
+    key: Key, final: Operation, pushes: dict[tuple[str, int], Operation]
+) -> Iterator[Anomaly]:
     last: dict[str, tuple[int, Operation | None]] = {}
     seen: set[tuple[str, int]] = set()
     for row in final.result:
         if row is None:
-            found.append(Anomaly("lost-message", f"{key!r} has a missing row", (final,)))
+            yield Anomaly("lost-message", f"{key!r} has a missing row", (final,))
             continue
         name = (str(row[0]), int(row[1]))
         push = pushes.get(name)
         if push is None or push.outcome == "fail":
             text = f"{key!r} has {list(name)}, which certainly was not sent"
-            found.append(Anomaly("phantom-message", text, (final,)))
+            yield Anomaly("phantom-message", text, (final,))
         if name in seen:
             text = f"{key!r} has {list(name)} twice"
-            found.append(Anomaly("handled-twice", text, tuple(filter(None, (push, final)))))
+            yield Anomaly("handled-twice", text, tuple(filter(None, (push, final))))
         seen.add(name)
         before, earlier = last.get(name[0], (0, None))
         if name[1] < before:
             text = f"{key!r} handled {before} of {name[0]} before {name[1]}"
             ops = tuple(op for op in (push, earlier, final) if op is not None)
-            found.append(Anomaly("out-of-order", text, ops))
+            yield Anomaly("out-of-order", text, ops)
         last[name[0]] = (name[1], push)
     for name, push in pushes.items():
         if push.outcome == "ok" and name not in seen:
             text = f"{key!r} lacks {list(name)}, acknowledged at {push.where}"
-            found.append(Anomaly("lost-message", text, (push, final)))
-    return found
+            yield Anomaly("lost-message", text, (push, final))

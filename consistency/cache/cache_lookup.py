@@ -83,16 +83,18 @@ class CacheReader:
         return max(0.0, (self.now_ms() - entry.at_ms) / 1000)
 
     def is_unmoved(self, machine: Machine, seen: DependencyVersion) -> bool:
-        row = machine.kv_get_or_tombstone(seen.key, seen.namespace)
-        return (0 if row is None else row.mod_revision) == seen.revision
+        return _revision(machine, seen) == seen.revision
 
     def seen_now(
         self, machine: Machine, wanted: Sequence[DependencyKey], versions: Sequence[dict[int, int]]
     ) -> tuple[DependencyVersion, ...]:
         """Describe the dependencies before a computation, given the versions of store keys."""
-        found: list[DependencyVersion] = []
-        for one, version in zip(wanted, versions, strict=True):
-            row = machine.kv_get_or_tombstone(one.key, one.namespace)
-            revision = 0 if row is None else row.mod_revision
-            found.append(DependencyVersion(one.namespace, one.key, revision, version))
-        return tuple(found)
+        return tuple(
+            DependencyVersion(one.namespace, one.key, _revision(machine, one), version)
+            for one, version in zip(wanted, versions, strict=True)
+        )
+
+
+def _revision(machine: Machine, key: DependencyKey | DependencyVersion) -> int:
+    row = machine.kv_get_or_tombstone(key.key, key.namespace)
+    return 0 if row is None else row.mod_revision

@@ -13,7 +13,7 @@ The edges are `ww` (appended after), `wr` (read the write), `rw` (missed the wri
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, NamedTuple, cast
@@ -140,38 +140,34 @@ def _writers(txns: Sequence[Txn]) -> dict[Name, int]:
     return writers
 
 
-def _own_appends(txn: Txn) -> list[Anomaly]:
+def _own_appends(txn: Txn) -> Iterator[Anomaly]:
     """Check that a transaction sees its own appends, and that its reads are repeatable."""
-    found: list[Anomaly] = []
     before: dict[Any, tuple[Element, ...]] = {}
     for key, elements, own in txn.reads:
         others = elements[: len(elements) - len(own)]
         known = before.setdefault(key, others)
         if (own and elements[-len(own) :] != own) or others != known:
             text = f"{cite(txn.op)} does not see its own effects on {key!r}"
-            found.append(Anomaly("internal", text, (txn.op,)))
-    return found
+            yield Anomaly("internal", text, (txn.op,))
 
 
-def _elements(txn: Txn, txns: Sequence[Txn], writers: dict[Name, int]) -> list[Anomaly]:
+def _elements(txn: Txn, txns: Sequence[Txn], writers: dict[Name, int]) -> Iterator[Anomaly]:
     """Check that reads contain no duplicate, phantom or failed appends."""
-    found: list[Anomaly] = []
     for key, elements, _ in txn.reads:
         if len(set(elements)) != len(elements):
             twice = next(e for e in elements if elements.count(e) > 1)
             text = f"{cite(txn.op)} sees {show(twice)} of {key!r} twice"
-            found.append(Anomaly("duplicate-element", text, (txn.op,)))
+            yield Anomaly("duplicate-element", text, (txn.op,))
         for element in elements:
             if (key, element) not in writers:
                 text = f"{cite(txn.op)} sees {show(element)} in {key!r}, which nobody appended"
-                found.append(Anomaly("phantom-element", text, (txn.op,)))
+                yield Anomaly("phantom-element", text, (txn.op,))
                 continue
             writer = txns[writers[key, element]]
             if writer.op.outcome == "fail":
                 text = f"{cite(txn.op)} sees {show(element)} of {cite(writer.op)}, which failed"
-                found.append(Anomaly("G1a", text, (writer.op, txn.op)))
-        found += _halfway(txn, key, elements, txns, writers)
-    return found
+                yield Anomaly("G1a", text, (writer.op, txn.op))
+        yield from _halfway(txn, key, elements, txns, writers)
 
 
 def _halfway(
@@ -214,7 +210,7 @@ def _orders(txns: Sequence[Txn]) -> tuple[dict[Any, Order], list[Anomaly]]:
     return orders, found
 
 
-def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> list[Anomaly]:
+def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> Iterator[Anomaly]:
     """Find acknowledged elements that no read contains, although a read began later."""
     places = {key: {e: n for n, e in enumerate(o.elements)} for key, o in orders.items()}
     latest: dict[Any, Read] = {}
@@ -223,7 +219,6 @@ def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> list[Anomaly]:
         for read in txn.reads:
             if read.key not in readers or txn.op.invoked > readers[read.key].invoked:
                 latest[read.key], readers[read.key] = read, txn.op
-    found: list[Anomaly] = []
     for txn in txns:
         if txn.op.outcome != "ok":
             continue
@@ -238,8 +233,7 @@ def _lost(txns: Sequence[Txn], orders: dict[Any, Order]) -> list[Anomaly]:
                     f"{show(element)} was acknowledged by {cite(txn.op)} and is in no list of "
                     f"{key!r}, though {cite(reader)} began later"
                 )
-                found.append(Anomaly("lost-element", text, (txn.op, reader)))
-    return found
+                yield Anomaly("lost-element", text, (txn.op, reader))
 
 
 # --- dependencies ---------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ of an element that its host had already returned. For counters, see `sets_and_co
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, cast
 
@@ -78,7 +78,8 @@ def check(history: History, *, remove_wins: bool = False) -> Verdict:
     for one in keys.values():
         if one.drop_early():
             doubts.append(f"{one.key!r}: a final read began before the last update had ended")
-        found += _diverged(one) + _lost_or_found(one, remove_wins=remove_wins)
+        found += _diverged(one)
+        found += _lost_or_found(one, remove_wins=remove_wins)
         if "write" in one.words and feeds:
             found += check_feed(one.key, one.updates, one.finals, feeds)
         if one.updates and not one.finals and not one.digests:
@@ -109,20 +110,18 @@ def _collect(history: History) -> tuple[dict[Key, KeyHistory], list[Operation]]:
 # --- equal replicas -------------------------------------------------------------------------------
 
 
-def _diverged(one: KeyHistory) -> list[Anomaly]:
+def _diverged(one: KeyHistory) -> Iterator[Anomaly]:
     """Compare the replicas. Sets and siblings are compared regardless of order."""
     unordered = bool(one.words & {"add", "remove", "assign"}) and not one.words & {
         "insert",
         "append",
     }
-    found: list[Anomaly] = []
     for reads in (one.finals, one.digests):
         for read in reads[1:]:
             if not _same(reads[0].result, read.result, unordered=unordered):
                 text = f"{cite(reads[0])} and {cite(read)} differ"
-                found.append(Anomaly("diverged", text, (reads[0], read)))
+                yield Anomaly("diverged", text, (reads[0], read))
                 break
-    return found
 
 
 def _same(one: Any, other: Any, *, unordered: bool) -> bool:
@@ -135,23 +134,19 @@ def _same(one: Any, other: Any, *, unordered: bool) -> bool:
 # --- what must be there ---------------------------------------------------------------------------
 
 
-def _lost_or_found(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
+def _lost_or_found(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
     if one.words & {*ADDS, "remove"}:
-        return _collection(one, remove_wins=remove_wins)
-    if one.words & set(COUNTS):
-        return [
-            anomaly
-            for read in one.finals
-            for anomaly in sets_and_counters.wrong_count(read, one.updates, final=True)
-        ]
-    if "write" in one.words:
-        return check_register(one.updates, one.finals)
-    if "assign" in one.words:
-        return check_siblings(one.updates, one.finals)
-    return []
+        yield from _collection(one, remove_wins=remove_wins)
+    elif one.words & set(COUNTS):
+        for read in one.finals:
+            yield from sets_and_counters.wrong_count(read, one.updates, final=True)
+    elif "write" in one.words:
+        yield from check_register(one.updates, one.finals)
+    elif "assign" in one.words:
+        yield from check_siblings(one.updates, one.finals)
 
 
-def _collection(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
+def _collection(one: KeyHistory, *, remove_wins: bool) -> Iterator[Anomaly]:
     adds: dict[Hashable, list[Operation]] = {}
     removes: dict[Hashable, list[Operation]] = {}
     for op in one.updates:
@@ -159,25 +154,23 @@ def _collection(one: KeyHistory, *, remove_wins: bool) -> list[Anomaly]:
             into = removes if op.f == "remove" else adds
             into.setdefault(freeze(op.value), []).append(op)
     knows = _Knowledge(one, adds)
-    found: list[Anomaly] = []
     for read in one.finals:
-        shown = Counter(freeze(element) for element in elements(read))
+        shown = Counter(map(freeze, elements(read)))
         for element, times in shown.items():
             mine, gone = adds.get(element, []), removes.get(element, [])
-            found += _extra(read, element, times, mine)
+            yield from _extra(read, element, times, mine)
             if mine and _all_removed(mine, gone, knows.certainly, remove_wins=remove_wins):
                 text = (
                     f"{cite(read)} shows {show(read.result)}, though {cite(gone[-1])} had observed "
                     f"every add of {show(mine[0].value)}"
                 )
-                found.append(Anomaly("resurrected-element", text, (*mine, *gone, read)))
+                yield Anomaly("resurrected-element", text, (*mine, *gone, read))
         for element, mine in adds.items():
             gone = removes.get(element, [])
             add = None if element in shown else _survivor(mine, gone, remove_wins=remove_wins)
             if add is not None:
                 text = f"{cite(add)} was acknowledged, and {cite(read)} does not show it"
-                found.append(Anomaly("lost-update", text, (add, read)))
-    return found
+                yield Anomaly("lost-update", text, (add, read))
 
 
 def _extra(
@@ -220,7 +213,7 @@ def _survivor(
 def _may_know(remove: Operation, add: Operation) -> bool:
     if add.dot is not None and remove.versions is not None:
         return saw(remove, add)
-    return not remove.ended < add.invoked
+    return remove.ended >= add.invoked
 
 
 class _Knowledge:

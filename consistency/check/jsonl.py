@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Literal, cast
 
 from quorate.consistency.check.history import Event, History, MalformedHistory, pair
-from quorate.consistency.check.values import Actor
+from quorate.consistency.check.values import Actor, is_a, named_versions
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 TYPES: dict[str, Literal["invoke", "ok", "fail", "unknown"]] = {
@@ -35,7 +35,7 @@ def dump(event: Event) -> str:
             body[name] = value
     for name, vector in (("versions", event.versions), ("shown", event.shown)):
         if vector is not None:
-            body[name] = {str(actor): seq for actor, seq in vector.items()}
+            body[name] = named_versions(vector)
     try:
         return json.dumps(body, ensure_ascii=False, allow_nan=False) + "\n"
     except (TypeError, ValueError) as error:
@@ -134,11 +134,11 @@ def _fields(body: dict[str, Any], number: int) -> Event:
         if not isinstance(body.get(name, ""), str | None):
             _wrong(number, name, "text", body[name])
     process, time, key = body.get("process"), body.get("time"), body.get("key")
-    if not _is(process, int, str):
+    if not is_a(process, int, str):
         _wrong(number, "process", "a number or a name", process)
-    if not _is(time, int, float) or cast("float", time) < 0:
+    if not is_a(time, int, float) or cast("float", time) < 0:
         _wrong(number, "time", "nanoseconds (integer) or seconds (float) from 0 on", time)
-    if key is not None and not _is(key, int, str):
+    if key is not None and not is_a(key, int, str):
         _wrong(number, "key", "a name or a number", key)
     return Event(
         type_,
@@ -159,10 +159,6 @@ def _fields(body: dict[str, Any], number: int) -> Event:
     )
 
 
-def _is(value: object, *types: type) -> bool:
-    return isinstance(value, types) and not isinstance(value, bool)
-
-
 def _wrong(number: int, name: str, wanted: str, value: Any) -> None:
     raise MalformedHistory(f"line {number}: {name!r} must be {wanted}, not {value!r}")
 
@@ -171,7 +167,7 @@ def _witness(value: Any, number: int) -> tuple[int, ...] | None:
     if value is None:
         return None
     parts: list[Any] = cast("list[Any]", value) if isinstance(value, list) else []
-    if len(parts) not in (2, 3) or not all(_is(part, int) and part >= 0 for part in parts):
+    if len(parts) not in (2, 3) or not all(is_a(part, int) and part >= 0 for part in parts):
         _wrong(number, "witness", "[term, index] or [term, index, place]", cast("Any", value))
     return tuple(parts)
 
@@ -180,7 +176,7 @@ def _dot(value: Any, number: int) -> tuple[Actor, int] | None:
     if value is None:
         return None
     parts: list[Any] = cast("list[Any]", value) if isinstance(value, list) else []
-    if len(parts) != 2 or not _is(parts[0], int, str) or not _is(parts[1], int):
+    if len(parts) != 2 or not is_a(parts[0], int, str) or not is_a(parts[1], int):
         _wrong(number, "dot", "[actor, seq]", cast("Any", value))
     return (_actor(parts[0]), parts[1])
 
@@ -189,10 +185,10 @@ def _versions(body: dict[str, Any], name: str, number: int) -> dict[Actor, int] 
     value = body.get(name)
     if value is None:
         return None
-    if not isinstance(value, dict):
-        _wrong(number, name, "an object of actor: seq", value)
     items = cast("dict[str, Any]", value)
-    if not all(_is(seq, int) and seq >= 0 for seq in items.values()):
+    if not isinstance(value, dict) or not all(
+        is_a(seq, int) and seq >= 0 for seq in items.values()
+    ):
         _wrong(number, name, "an object of actor: seq", items)
     return {_actor(actor): seq for actor, seq in items.items()}
 

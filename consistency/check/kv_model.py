@@ -43,11 +43,7 @@ def step(state: State, code: Code) -> State | None:
     """The state after the operation, or None if the state contradicts its answer."""
     slots = cast("tuple[Slot, ...]", state)
     compares, then, otherwise, held = cast("KvCode", code)
-    holds = True
-    for compare in compares:
-        if not _holds(slots, compare):
-            holds = False
-            break
+    holds = all(_holds(slots, compare) for compare in compares)
     if held is not None and holds != held:
         return None
     new: list[Slot] | None = None

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from quorate.consistency.check import reported_order, shrink
 from quorate.consistency.check.history import NEVER, History, Operation, cut
 from quorate.consistency.check.model import Compiled, Model
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.wgl import STEPS_MAX, Search
 
@@ -70,10 +70,9 @@ def _check_part(model: Model, name: str, operations: list[Operation], so_far: _C
     found = compiled.search(max(0, so_far.steps_left))
     so_far.steps_left -= found.steps
     if found.linearizable is False:
-        example = so_far.example
-        if example is None and not so_far.anomalies:
-            so_far.example = example = smallest(model, operations)
-        so_far.anomalies.append(_refuted(name, compiled, found, example or []))
+        if so_far.example is None and not so_far.anomalies:
+            so_far.example = smallest(model, operations)
+        so_far.anomalies.append(_refuted(name, compiled, found, so_far.example or []))
     elif found.linearizable is None and not conclusive:
         so_far.doubts.append(
             f"{name}: not decided within {found.steps} steps: allow more, or record fewer "
@@ -103,7 +102,7 @@ def _refuted(name: str, compiled: Compiled, found: Search, example: Sequence[Ope
     return Anomaly(
         "not-linearizable",
         f"{name}: no order of its {len(compiled.operations)} operations explains every answer; "
-        f"none gets past {describe(stuck)!r} ({stuck.where})",
+        f"none gets past {cite(stuck)}",
         tuple(example) or (stuck,),
     )
 

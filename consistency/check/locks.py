@@ -9,13 +9,14 @@ running.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
 from quorate.consistency.check.history import History, Operation
 from quorate.consistency.check.sets_and_counters import by_key
 from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed
+from quorate.consistency.check.values import is_a
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 
@@ -41,28 +42,25 @@ def _granted(op: Operation) -> bool:
 
 def _token(op: Operation) -> int:
     token = op.result if op.f == "acquire" else op.value
-    if not isinstance(token, int) or isinstance(token, bool):
+    if not is_a(token, int):
         raise malformed(op, f"the token of {op.f} must be an integer, not {token!r}")
     return token
 
 
-def _twice(grants: Sequence[Operation], tokens: dict[int, int]) -> list[Anomaly]:
+def _twice(grants: Sequence[Operation], tokens: dict[int, int]) -> Iterator[Anomaly]:
     first: dict[int, Operation] = {}
-    found: list[Anomaly] = []
     for op in grants:
         other = first.setdefault(tokens[op.id], op)
         if other is not op:
             text = f"{cite(other)} and {cite(op)} have the same token"
-            found.append(Anomaly("duplicate-token", text, (other, op)))
-    return found
+            yield Anomaly("duplicate-token", text, (other, op))
 
 
 def _grows(
     ops: Sequence[Operation], tokens: dict[int, int], kind: str, *, strictly: bool
-) -> list[Anomaly]:
+) -> Iterator[Anomaly]:
     """Check that tokens increase in real-time order, strictly or not."""
     by_end = sorted(ops, key=lambda op: op.ended)
-    found: list[Anomaly] = []
     ended = 0
     highest: Operation | None = None
     for op in sorted(ops, key=lambda op: op.invoked):
@@ -75,20 +73,17 @@ def _grows(
         mine, before = tokens[op.id], tokens[highest.id]
         if mine < before or (strictly and mine == before):
             text = f"{cite(op)} has token {mine}, but the earlier {cite(highest)} had {before}"
-            found.append(Anomaly(kind, text, (highest, op)))
-    return found
+            yield Anomaly(kind, text, (highest, op))
 
 
-def _log_order(effects: Sequence[Operation], tokens: dict[int, int]) -> list[Anomaly]:
+def _log_order(effects: Sequence[Operation], tokens: dict[int, int]) -> Iterator[Anomaly]:
     """Check that tokens never decrease in the resource's witness order."""
     placed = [(op.witness[1:], op) for op in effects if op.witness is not None]
     placed.sort(key=lambda pair: pair[0])
-    found: list[Anomaly] = []
     for (_, one), (_, other) in pairwise(placed):
         if tokens[other.id] < tokens[one.id]:
             text = f"{cite(other)} was accepted after {cite(one)}, with a lower token"
-            found.append(Anomaly("fenced-effect-accepted", text, (one, other)))
-    return found
+            yield Anomaly("fenced-effect-accepted", text, (one, other))
 
 
 def _ungranted(
@@ -96,15 +91,13 @@ def _ungranted(
     grants: Sequence[Operation],
     lost: Sequence[Operation],
     tokens: dict[int, int],
-) -> list[Anomaly]:
+) -> Iterator[Anomaly]:
     """Check that each used token was granted, or may belong to a grant with an unknown outcome."""
     granted = {tokens[op.id]: op for op in grants}
-    found: list[Anomaly] = []
     for op in effects:
         grant = granted.get(tokens[op.id])
         if grant is None and any(other.invoked < op.ended for other in lost):
             continue
         if grant is None or grant.invoked > op.ended:
             text = f"{cite(op)} was accepted with a token that nobody had been granted"
-            found.append(Anomaly("phantom-token", text, (op,)))
-    return found
+            yield Anomaly("phantom-token", text, (op,))

@@ -6,7 +6,7 @@ either be a final value or be in the conflict feed.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 
 from quorate.consistency.check.history import Key, Operation
 from quorate.consistency.check.sets_and_counters import elements
@@ -47,31 +47,28 @@ def _superseded(writer: Operation, newer: Operation, read: Operation) -> Anomaly
     return Anomaly("superseded-write", text, (writer, newer, read))
 
 
-def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) -> list[Anomaly]:
+def check_register(updates: Sequence[Operation], finals: Sequence[Operation]) -> Iterator[Anomaly]:
     """Check that each final value was written and not replaced."""
     writes, by_value = _written(updates)
-    found: list[Anomaly] = []
     for read in finals:
         writer = by_value.get(freeze(read.result))
         if writer is None and read.result is None:
             lost = next((op for op in writes if op.outcome == "ok"), None)
             if lost is not None:
                 text = f"{cite(lost)} was acknowledged, and {cite(read)} shows no value"
-                found.append(Anomaly("lost-update", text, (lost, read)))
+                yield Anomaly("lost-update", text, (lost, read))
         elif writer is None:
             text = f"{cite(read)} shows a value that nobody wrote"
-            found.append(Anomaly("phantom-value", text, (read,)))
+            yield Anomaly("phantom-value", text, (read,))
         else:
             newer = replaced(writer, writes)
             if newer is not None and freeze(newer.value) != freeze(writer.value):
-                found.append(_superseded(writer, newer, read))
-    return found
+                yield _superseded(writer, newer, read)
 
 
-def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) -> list[Anomaly]:
+def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) -> Iterator[Anomaly]:
     """Check that the final siblings are exactly the writes that were not replaced."""
     writes, by_value = _written(updates)
-    found: list[Anomaly] = []
     for read in finals:
         shown = {freeze(value) for value in elements(read)}
         for value in shown:
@@ -79,14 +76,13 @@ def check_siblings(updates: Sequence[Operation], finals: Sequence[Operation]) ->
             newer = None if writer is None else replaced(writer, writes)
             if writer is None:
                 text = f"{cite(read)} shows {show(value)}, which nobody wrote"
-                found.append(Anomaly("phantom-value", text, (read,)))
+                yield Anomaly("phantom-value", text, (read,))
             elif newer is not None:
-                found.append(_superseded(writer, newer, read))
+                yield _superseded(writer, newer, read)
         for op in writes:
             if op.outcome == "ok" and freeze(op.value) not in shown and _alive(op, writes):
                 text = f"{cite(op)} was acknowledged and never replaced: {cite(read)} lacks it"
-                found.append(Anomaly("lost-update", text, (op, read)))
-    return found
+                yield Anomaly("lost-update", text, (op, read))
 
 
 def check_feed(

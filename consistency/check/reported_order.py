@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 
 from quorate.consistency.check.history import NEVER, Operation
 from quorate.consistency.check.model import Compiled
-from quorate.consistency.check.timeline import describe
+from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.verdict import Anomaly
 from quorate.consistency.check.wgl import Call, search
 
@@ -59,7 +59,7 @@ def check(compiled: Compiled, steps_max: int) -> WitnessResult:
         op = compiled.operations[order[found.stuck]]
         anomaly = Anomaly(
             KIND,
-            f"replaying in the order of the indices does not give {describe(op)!r} ({op.where})",
+            f"replaying in the order of the indices does not give {cite(op)}",
             (op,),
         )
     return WitnessResult("absent", steps) if shared else WitnessResult("wrong", steps, [anomaly])
@@ -77,10 +77,7 @@ def _terms(compiled: Compiled, order: Sequence[int]) -> Anomaly | None:
     for i in order:
         op = compiled.operations[i]
         if before is not None and (before.witness or (0,))[0] > (op.witness or (0,))[0]:
-            text = (
-                f"{describe(before)!r} ({before.where}) has a later term at an earlier index than "
-                f"{describe(op)!r} ({op.where})"
-            )
+            text = f"{cite(before)} has a later term at an earlier index than {cite(op)}"
             return Anomaly(KIND, text, (before, op))
         before = op
     return None
@@ -92,10 +89,7 @@ def _real_time(compiled: Compiled, order: Sequence[int]) -> Anomaly | None:
     for i in reversed(order):
         op = compiled.operations[i]
         if first is not None and first.ended < op.invoked:
-            text = (
-                f"{describe(op)!r} ({op.where}) began after {describe(first)!r} ({first.where}) "
-                "had ended, but precedes it in the log"
-            )
+            text = f"{cite(op)} began after {cite(first)} had ended, but precedes it in the log"
             return Anomaly(KIND, text, (first, op))
         if first is None or op.ended < first.ended:
             first = op

@@ -17,12 +17,21 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from quorate.consistency.check.history import History, Key, Operation
 from quorate.consistency.check.timeline import cite
-from quorate.consistency.check.values import Actor, Versions, covers, join_into, missing, show
+from quorate.consistency.check.values import (
+    Actor,
+    Versions,
+    covers,
+    join_into,
+    missing,
+    named_versions,
+    show,
+)
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 from quorate.consistency.check.version_vectors import VersionVectors, is_read, is_write
 
@@ -36,6 +45,11 @@ class Obligation(NamedTuple):
     key: Key
     versions: Versions
     cause: Operation
+
+    @property
+    def guarantee_for_writes(self) -> str:
+        """The guarantee that orders a later write after the cause."""
+        return "monotonic-writes" if is_write(self.cause) else "writes-follow-reads"
 
 
 class SessionObligation(NamedTuple):
@@ -177,15 +191,11 @@ class _Checker:
             return
         for owed in session.owed[op.key]:
             if owed.since < op.invoked and not covers(seen, owed.obligation.versions):
-                why = owed.why
-                if not is_read(op):
-                    own_write = is_write(owed.obligation.cause)
-                    why = "monotonic-writes" if own_write else "writes-follow-reads"
+                why = owed.why if is_read(op) else owed.obligation.guarantee_for_writes
                 self._broken(why, op, seen, owed.obligation, owed.through)
                 return
 
-    def _newly_seen(self, session: Session, key: Key, seen: Versions) -> list[Written]:
-        found: list[Written] = []
+    def _newly_seen(self, session: Session, key: Key, seen: Versions) -> Iterator[Written]:
         for actor, upto in seen.items():
             writes = self._by_actor.get((key, actor))
             if writes is None:
@@ -194,18 +204,15 @@ class _Checker:
             last = bisect_right(writes, upto, key=lambda written: written.seq)
             if last > first:
                 session.met[key, actor] = last
-                found += writes[first:last]
-        return found
+                yield from writes[first:last]
 
-    def _shown(self, key: Key, shown: Versions) -> list[Written]:
+    def _shown(self, key: Key, shown: Versions) -> Iterator[Written]:
         """Return the writes with exactly the dots in `shown`."""
-        found: list[Written] = []
         for actor, seq in shown.items():
             writes = self._by_actor.get((key, actor), [])
             at = bisect_left(writes, seq, key=lambda written: written.seq)
             if at < len(writes) and writes[at].seq == seq:
-                found.append(writes[at])
-        return found
+                yield writes[at]
 
     def _take_over(self, session: Session, op: Operation, seen: Versions, written: Written) -> None:
         """Make this session inherit the obligations of a write that it has seen."""
@@ -215,8 +222,7 @@ class _Checker:
         first = session.taken.get(written.session, 0)
         session.taken[written.session] = max(first, written.obligations)
         for obligation in source.obligations[first : max(first, written.obligations)]:
-            own_write = is_write(obligation.cause)
-            why = "monotonic-writes" if own_write else "writes-follow-reads"
+            why = obligation.guarantee_for_writes
             if obligation.key == op.key and not covers(seen, obligation.versions):
                 self._broken(why, op, seen, obligation, written.op)
             session.owe(SessionObligation(obligation, op.ended, why, written.op))
@@ -229,7 +235,7 @@ class _Checker:
         obligation: Obligation,
         through: Operation | None,
     ) -> None:
-        lacks = {str(actor): seq for actor, seq in missing(seen, obligation.versions).items()}
+        lacks = named_versions(missing(seen, obligation.versions))
         via = "" if through is None else f", on which {cite(through)} depends"
         text = (
             f"session {op.session}: {cite(op)} has not seen {show(lacks)} of "

@@ -10,7 +10,7 @@ began.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from typing import Any, cast
 
 from quorate.consistency.check.history import (
@@ -21,7 +21,7 @@ from quorate.consistency.check.history import (
 )
 from quorate.consistency.check.timeline import cite
 from quorate.consistency.check.validation import malformed
-from quorate.consistency.check.values import freeze, show
+from quorate.consistency.check.values import freeze, is_a, show
 from quorate.consistency.check.verdict import Anomaly, Verdict, evaluated
 
 STRONG = ("strong", "linearizable")
@@ -88,20 +88,18 @@ def check_set(history: History) -> Verdict:
     return evaluated("set", len(history.operations), found, history=history, unknown=doubts)
 
 
-def _shown(read: Operation, tried: dict[Hashable, Operation]) -> list[Anomaly]:
-    found: list[Anomaly] = []
-    for element, times in Counter(freeze(e) for e in elements(read)).items():
+def _shown(read: Operation, tried: dict[Hashable, Operation]) -> Iterator[Anomaly]:
+    for element, times in Counter(map(freeze, elements(read))).items():
         add = tried.get(element)
         if add is None or add.invoked > read.ended:
             text = f"{cite(read)} shows {show(element)}, which nobody had added"
-            found.append(Anomaly("phantom-element", text, (read,)))
+            yield Anomaly("phantom-element", text, (read,))
         elif add.outcome == "fail":
             text = f"{cite(read)} shows {show(element)} from {cite(add)}, which failed"
-            found.append(Anomaly("failed-yet-applied", text, (add, read)))
+            yield Anomaly("failed-yet-applied", text, (add, read))
         elif times > 1:
             text = f"{cite(read)} shows {show(element)} {times} times"
-            found.append(Anomaly("duplicate-element", text, (add, read)))
-    return found
+            yield Anomaly("duplicate-element", text, (add, read))
 
 
 def _kept(read: Operation, adds: Sequence[Operation]) -> list[Anomaly]:
@@ -137,7 +135,7 @@ def check_counter(history: History) -> Verdict:
 def amount(op: Operation) -> int:
     """Return the signed amount of an update. Raises `MalformedHistory`."""
     by = 1 if op.value is None else op.value
-    if not isinstance(by, int) or isinstance(by, bool):
+    if not is_a(by, int):
         raise malformed(op, f"{op.f} takes a whole number, not {op.value!r}")
     return -by if op.f == "decrement" else by
 
@@ -147,7 +145,7 @@ def wrong_count(read: Operation, updates: Sequence[Operation], *, final: bool) -
 
     A final or strong read must include every update that was acknowledged before it began.
     """
-    if not isinstance(read.result, int) or isinstance(read.result, bool):
+    if not is_a(read.result, int):
         raise malformed(read, f"a counter read must return an integer, not {read.result!r}")
     must = 0
     may: list[int] = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from quorate.consistency.check.history import NEVER, History, Operation
-from quorate.consistency.check.values import Versions, show
+from quorate.consistency.check.values import named_versions, show
 from quorate.core.structures.text_table import table_lines
 
 OPERATIONS_SHOWN_MAX = 40
@@ -30,8 +30,8 @@ def describe(operation: Operation) -> str:
         ("session", operation.session),
         ("index", None if operation.witness is None else operation.witness[1]),
         ("dot", operation.dot and list(operation.dot)),
-        ("saw", _vector(operation.versions)),
-        ("shown", _vector(operation.shown)),
+        ("saw", named_versions(operation.versions)),
+        ("shown", named_versions(operation.shown)),
     ):
         if value is not None:
             parts.append(f"{name} {value if isinstance(value, str) else show(value)}")
@@ -61,10 +61,6 @@ def _steps(value: Any) -> str:
         if isinstance(step, list | tuple)
     ]
     return f"[{', '.join(texts)}]"
-
-
-def _vector(versions: Versions | None) -> dict[str, int] | None:
-    return None if versions is None else {str(actor): seq for actor, seq in versions.items()}
 
 
 def timeline(history: History) -> list[str]:

@@ -48,8 +48,7 @@ class _Cluster:
             self.high, self.last = op.invoked, op
 
     def operations(self) -> tuple[Operation, ...]:
-        some = {id(op): op for op in (self.writer, self.first, self.last) if op is not None}
-        return tuple(some.values())
+        return tuple(filter(None, (self.writer, self.first, self.last)))
 
 
 def check(
@@ -110,13 +109,13 @@ def _between(inner: _Cluster, outer: _Cluster, values: Sequence[Any]) -> Anomaly
     """Report that `inner` took effect while the register must have held the value of `outer`."""
     first = "the beginning" if outer.first is None else f"the end of {cite(outer.first)}"
     last = "" if outer.last is None else cite(outer.last)
-    middle = [op for op in (inner.first, inner.last) if op is not None]
+    middle = inner.first or inner.last
+    assert middle is not None
     text = (
         f"the register held {show(values[outer.value])} from {first} to the beginning of {last}, "
-        f"and yet {show(values[inner.value])} in between: {cite(middle[0])}"
+        f"and yet {show(values[inner.value])} in between: {cite(middle)}"
     )
-    operations = {id(op): op for op in (*outer.operations(), *inner.operations())}
-    return _anomaly("stale-read", text, *operations.values())
+    return _anomaly("stale-read", text, *{*outer.operations(), *inner.operations()})
 
 
 def _anomaly(kind: str, text: str, *operations: Operation) -> Anomaly:

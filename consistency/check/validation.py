@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from quorate.consistency.check.history import MalformedHistory, Operation
-from quorate.consistency.check.values import show
+from quorate.consistency.check.values import is_a, show
 
 
 def malformed(op: Operation, text: str) -> MalformedHistory:
@@ -42,6 +42,6 @@ def number(op: Operation, value: Any, wanted: str) -> float | None:
     """Return `value` if it is None or a non-negative number."""
     if value is None:
         return None
-    if isinstance(value, bool) or not isinstance(value, int | float) or not value >= 0:
+    if not is_a(value, int, float) or not value >= 0:
         raise malformed(op, f"{wanted}, not {show(value)}")
     return value

@@ -22,13 +22,23 @@ def freeze(value: Any) -> Hashable:
     if isinstance(value, bool):
         return ("bool", value)
     if isinstance(value, list | tuple):
-        return ("list", *(freeze(item) for item in cast("list[Any]", value)))
+        return ("list", *map(freeze, cast("list[Any]", value)))
     if isinstance(value, dict):
         items = cast("dict[Any, Any]", value).items()
         return ("dict", frozenset((freeze(name), freeze(item)) for name, item in items))
     if isinstance(value, set | frozenset):
-        return ("set", frozenset(freeze(item) for item in cast("set[Any]", value)))
+        return ("set", frozenset(map(freeze, cast("set[Any]", value))))
     return cast("Hashable", value)
+
+
+def is_a(value: object, *types: type) -> bool:
+    """Like `isinstance`, but a bool is not a number."""
+    return isinstance(value, types) and not isinstance(value, bool)
+
+
+def named_versions(versions: Versions | None) -> dict[str, int] | None:
+    """Return a version vector with the string keys that JSON requires."""
+    return None if versions is None else {str(actor): seq for actor, seq in versions.items()}
 
 
 def show(value: Any) -> str:

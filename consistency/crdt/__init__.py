@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from quorate.consistency.crdt import counters, maps, registers, sequences, sets
-from quorate.consistency.crdt.base import BY_CODE, BY_KIND, Crdt, UnknownType
+from quorate.consistency.crdt.base import BY_KIND, Crdt, UnknownType, kind_of_code
 from quorate.consistency.crdt.values import listed
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.values.codec import Malformed
@@ -40,10 +40,7 @@ def decode(wire: Any) -> Crdt:
     parts = listed(wire, "a CRDT")
     if not parts:
         raise Malformed("a CRDT must not be an empty list")
-    code = parts[0]
-    kind = BY_CODE.get(code) if type(code) is int else None
-    if kind is None:
-        raise UnknownType(f"no CRDT has the code {code!r:.60}")
+    kind = kind_of_code(parts[0])
     if len(parts) != 3:
         parts = kind.from_brief(parts)
     _, context, body = parts

@@ -27,6 +27,13 @@ class UnknownType(UsageError):
     """This version does not know the CRDT kind."""
 
 
+def kind_of_code(code: object) -> type[Crdt]:
+    """Return the class that a stored code names. Raises `UnknownType`."""
+    if type(code) is not int or code not in BY_CODE:
+        raise UnknownType(f"no CRDT has the code {code!r:.60}")
+    return BY_CODE[code]
+
+
 class Crdt(ABC):
     """The base class of all CRDT kinds. Changes are made in place and are not thread-safe.
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from typing import Any, ClassVar, Self
 
-from quorate.consistency.crdt.base import BY_CODE, BY_KIND, Crdt, UnknownType
+from quorate.consistency.crdt.base import BY_CODE, BY_KIND, Crdt, UnknownType, kind_of_code
 from quorate.consistency.crdt.limits import MAP_DEPTH_MAX, MAP_KEY_BYTES_MAX, MAP_KEYS_MAX
 from quorate.consistency.crdt.overlay import Overlay
 from quorate.consistency.crdt.values import FIELD, listed
@@ -192,9 +192,7 @@ class OrMap(Crdt):
         before = ("", -1)
         for at in range(0, len(flat), 3):
             key, code = _key(flat[at]), flat[at + 1]
-            made = BY_CODE.get(code) if type(code) is int else None
-            if made is None:
-                raise UnknownType(f"no CRDT has the code {code!r:.60}")
+            made = kind_of_code(code)
             if (key, code) <= before:
                 raise Malformed("the keys of an or_map must be ascending")
             before = (key, code)

@@ -7,7 +7,7 @@ stamp.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, cast
 
 from quorate.chaos.virtual.stores import settings
@@ -91,9 +91,8 @@ def _strong(record: Record) -> list[str]:
     return findings_of("strong", linearizability.check(Register(), record.history(wanted)))
 
 
-def _ledgers(record: Record) -> list[str]:
+def _ledgers(record: Record) -> Iterator[str]:
     """When one session alone updates a key, each update sees all the acknowledged ones before."""
-    found: list[str] = []
     acknowledged: dict[str, set[int]] = {}
     for call in record.calls.all:
         if not call.key.startswith(LEDGER) or call.kind != "update" or call.outcome != "ok":
@@ -101,12 +100,11 @@ def _ledgers(record: Record) -> list[str]:
         before = acknowledged.setdefault(call.name, set())
         lost = before.difference(call.value)
         if lost and not any(made.excused for made in record.made(call.name)):
-            found.append(
+            yield (
                 f"lost value: update {call.id} of {call.name} on {call.host} wrote {call.value}, "
                 f"without the acknowledged {sorted(lost)}"
             )
         before.add(call.own)
-    return found
 
 
 # --- final state ----------------------------------------------------------------------------------
