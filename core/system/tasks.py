@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Collection, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from contextlib import suppress
 from contextvars import Context, copy_context
 from typing import Any, Final
 
+from quorate.core.errors import QuorateError
 from quorate.core.system.fence import current_fence
 
 
@@ -142,6 +143,26 @@ def resolve(future: asyncio.Future[Any] | None, value: object = None) -> None:
     """Set the result of `future`, unless there is none or it is done."""
     if future is not None and not future.done():
         future.set_result(value)
+
+
+def settle(future: asyncio.Future[None], error: BaseException | None) -> None:
+    """End a future with an error, or else with None, unless it is done."""
+    if error is None:
+        resolve(future)
+    elif not future.done():
+        future.set_exception(error)
+
+
+async def answers_of[K, T](keys: Iterable[K], ask: Callable[[K], Awaitable[T]]) -> dict[K, T]:
+    """Ask about all keys at once, and omit those for which `ask` raises a `QuorateError`."""
+    answers: dict[K, T] = {}
+
+    async def ask_one(key: K) -> None:
+        with suppress(QuorateError):
+            answers[key] = await ask(key)
+
+    await asyncio.gather(*map(ask_one, keys))
+    return answers
 
 
 def retrieve_error(future: asyncio.Future[Any]) -> None:

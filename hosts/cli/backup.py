@@ -79,7 +79,7 @@ def restore(args: argparse.Namespace) -> int:
     """Create data folders from a backup, and print the commands that start their hosts."""
     if args.check == bool(args.data):
         raise ConfigError("pass either --data with a folder for each new host, or --check")
-    peers = dict(peer(text) for text in args.peer)
+    peers = dict(map(peer, args.peer))
     hosts = () if args.check else hosts_of(args.data, peers)
     meter = ProgressLine("read")
     try:

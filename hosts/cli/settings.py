@@ -50,11 +50,11 @@ def gather(args: argparse.Namespace) -> dict[str, Any]:
     if args.agents:
         values["agents"] = args.agents
     if args.label:
-        values["labels"] = dict(label(text) for text in args.label)
+        values["labels"] = dict(map(label, args.label))
     if len(args.peer) == 1 and args.peer[0].startswith("dns:"):
         values["peers"] = args.peer[0]
     elif args.peer:
-        values["peers"] = dict(peer(text) for text in args.peer)
+        values["peers"] = dict(map(peer, args.peer))
     for name in ("id", "data"):
         if not values.get(name):
             raise ConfigError(f"a host needs --{name} (or {name} in the --config file)")

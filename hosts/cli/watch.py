@@ -74,8 +74,7 @@ async def watch_keys(args: argparse.Namespace, client: AdminClient) -> int:
     async for kind, data in client.follow(
         "/v1/watch", on_break=on_break, prefix=args.prefix, from_revision=args.from_revision
     ):
-        line = json_text({"event": kind, **data})
-        echo(line if args.json else tables.event(kind, data))
+        echo(json_text({"event": kind, **data}) if args.json else tables.event(kind, data))
         seen += 1
         if args.count is not None and seen >= args.count:
             break

@@ -194,7 +194,7 @@ async def reachability(call: Call, request: Empty) -> dict[str, Any]:
         except QuorateError as error:
             return f"unknown: {error}"
 
-    others = [member.id for member in host.members.list() if member.id != host.id]
+    others = host.runtime.other_members()
     rows = await asyncio.gather(*map(links_of, others))
     return {host.id: host.runtime.mesh.reachability(), **dict(zip(others, rows, strict=True))}
 

@@ -34,7 +34,7 @@ from quorate.hosts.node.backup.environment import Disks
 from quorate.hosts.node.backup.info import Recovery
 from quorate.hosts.node.backup.restore import NO_LOOP, write_log
 from quorate.hosts.node.datadir.diverged import overrule, verdict_on
-from quorate.hosts.node.datadir.folder import KEPT, LOG, open_log
+from quorate.hosts.node.datadir.folder import KEPT, LOG, latest_configuration, open_log
 from quorate.hosts.settings.value_checks import checked_path
 
 REPLAY_BYTES: Final = 4 << 20
@@ -146,7 +146,7 @@ def _state_of(folder: Path, journal: Journal) -> Path:
 def plan_for(survivor: Survivor) -> Recovery:
     """Return what a recovery would do. Raises `UsageError`, `CorruptStorage`."""
     journal, host = survivor.journal, survivor.host
-    _, configuration = journal.configuration_at(journal.last_index)
+    configuration = latest_configuration(journal)
     if not configuration.members:
         raise UsageError(
             f"{survivor.folder} was never part of a group: there is nothing to recover in it"
@@ -207,7 +207,7 @@ def go_alone(survivor: Survivor, plan: Recovery, disks: Disks, revision_above: i
         store.flush_blocking()
     finally:
         state.close()
-    own = journal.configuration_at(journal.last_index)[1].get(host)
+    own = latest_configuration(journal).get(host)
     address = "" if own is None else own.address
     alone = Configuration.of([Member(host, address, folder=journal.folder_id)], disks.fresh_id())
     journal.setCurrentTerm(term, None)

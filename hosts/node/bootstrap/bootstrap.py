@@ -26,7 +26,7 @@ from quorate.core.wire.limits import Lane
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.node.datadir.diverged import has_quarantined
-from quorate.hosts.node.datadir.folder import DataFolder
+from quorate.hosts.node.datadir.folder import DataFolder, latest_configuration
 from quorate.hosts.node.logs.reporter import listed
 from quorate.hosts.settings.config import Settings
 
@@ -149,7 +149,7 @@ class Bootstrap:
 
     @property
     def _configuration(self) -> Configuration:
-        return self._journal.configuration_at(self._journal.last_index)[1]
+        return latest_configuration(self._journal)
 
     def about(self) -> dict[str, str | int]:
         """Return the handshake fields about this host's folder and group."""

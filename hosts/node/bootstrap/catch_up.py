@@ -11,7 +11,7 @@ from quorate.core.calls.retry import Backoff
 from quorate.core.errors import QuorateError
 from quorate.core.group.group import Group
 from quorate.core.group.task_set import TaskSet
-from quorate.hosts.node.datadir.folder import DataFolder, completion
+from quorate.hosts.node.datadir.folder import DataFolder, completion, latest_configuration
 from quorate.hosts.node.stores.stores import Stores
 
 RETRY_S: Final = 0.1
@@ -26,7 +26,7 @@ class CatchUp:
         self._stores = stores
         self._tasks = tasks
         journal = folder.journal
-        members = journal.configuration_at(journal.last_index)[1].members
+        members = latest_configuration(journal).members
         if not members:
             journal.set_new(True)
         group.lacks_state = journal.is_new

@@ -37,6 +37,7 @@ from quorate.core.machine.commands import version_of
 from quorate.core.raft.config import LOG_MAP_BYTES_MIN
 from quorate.core.raft.entries import batches_of
 from quorate.core.raft.journal import TABLES, Journal
+from quorate.core.raft.members import Configuration
 from quorate.core.raft.state import Done
 from quorate.core.raft.state_adapter import LmdbGenerations, StateAdapter
 from quorate.core.storage.faults import NO_FAULTS, StorageFaults
@@ -49,7 +50,7 @@ from quorate.core.storage.rollback_detection import RollbackDetector
 from quorate.core.storage.state_store import StateStore
 from quorate.core.system import platform
 from quorate.core.system.clock import Scheduler
-from quorate.core.system.tasks import shield
+from quorate.core.system.tasks import settle, shield
 from quorate.core.version import COMMAND_VERSION, GUARDED_VERSION
 from quorate.hosts.node.datadir.diverged import has_quarantined
 from quorate.hosts.node.datadir.free_pages import rewrite_at_start
@@ -128,7 +129,7 @@ class DataFolder:
             self.journal = Journal(self.log, folder_id=self.log.identity["folder"], mark=seal.mark)
             if seal.overwritten:  # the first release stored no mark that could differ
                 self.distrust(COPIED)
-            if self.journal.configuration_at(self.journal.last_index)[1].members:
+            if latest_configuration(self.journal).members:
                 _require(path / "state" / (self.journal.generation or FIRST_GENERATION))
             self.state: StateAdapter = LmdbGenerations(
                 path,
@@ -185,9 +186,8 @@ class DataFolder:
 
     def distrust(self, why: str) -> None:
         """Withhold this folder's vote until it has caught up. A folder without a group has none."""
-        journal = self.journal
-        if journal.configuration_at(journal.last_index)[1].members:
-            journal.set_doubt(why)
+        if latest_configuration(self.journal).members:
+            self.journal.set_doubt(why)
 
     @property
     def has_stores(self) -> bool:
@@ -320,6 +320,11 @@ class StoreFolder:
         self.log.close()
 
 
+def latest_configuration(journal: Journal) -> Configuration:
+    """Return the last configuration in a log, which may not be committed yet."""
+    return journal.configuration_at(journal.last_index)[1]
+
+
 def _require(database: Path) -> None:
     """Raise `CorruptStorage` if a database is gone. Opening it would create an empty one."""
     if not os.path.exists(database / DATA_FILE):
@@ -337,15 +342,7 @@ def completion(start: Callable[[Done], None]) -> asyncio.Future[None]:
     """Call `start` with a completion callback, and return a future for the outcome."""
     future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def done(error: Exception | None) -> None:
-        if future.done():
-            return
-        if error is None:
-            future.set_result(None)
-        else:
-            future.set_exception(error)
-
-    start(done)
+    start(partial(settle, future))
     return future
 
 

@@ -28,6 +28,7 @@ from quorate.core.errors import (
 from quorate.core.group.idempotency import WriteKeywords
 from quorate.core.group.rpc import Reply
 from quorate.core.raft.members import Change, Member, NotNow, address_hint
+from quorate.core.system.tasks import answers_of
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.node.bootstrap.addresses import check_dialled
 from quorate.hosts.node.membership.client_redirect import ClientRedirector
@@ -166,8 +167,9 @@ class Members(PublicApi):
                     await wait_for_share(self._runtime, host_id, (until - now()) / 2)
             return member
 
-        seconds = CHANGE_TIMEOUT_S if timeout is None else timeout
-        return await once.again(attempt, timeout=seconds, request_id=request_id, retry=retry)
+        return await self._again(
+            attempt, {"timeout": timeout, "request_id": request_id, "retry": retry}
+        )
 
     async def promote(self, host_id: str, **change: Unpack[WriteKeywords]) -> Member:
         """Promote a learner to a voter.
@@ -321,9 +323,10 @@ class Members(PublicApi):
         """
         row = ["readdress", self._me, address, ""]
         requests = self._group.requests
-        others = [member.id for member in self.list() if member.id != self._me]
-        asked = (requests.ask(peer, CHANGE, row, ANNOUNCE_TIMEOUT_S) for peer in others)
-        await asyncio.gather(*asked, return_exceptions=True)
+        await answers_of(
+            self._runtime.other_members(),
+            lambda peer: requests.ask(peer, CHANGE, row, ANNOUNCE_TIMEOUT_S),
+        )
 
     async def keep_addresses(self) -> None:
         """Keep the members' addresses in the group up to date, for as long as the host runs.

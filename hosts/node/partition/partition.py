@@ -252,13 +252,13 @@ class Partition(PublicApi):
         """Record the replication positions every second, because a partition is detected late."""
         if self._positions and now - self._positions[-1][0] < 1.0:
             return
-        self._positions.append((now, dict(self.stores.positions())))
+        self._positions.append((now, self.stores.positions()))
         while len(self._positions) > 1 and self._positions[1][0] <= now - UNNOTICED_S:
             self._positions.popleft()
 
     def _note_apart(self, event: PartitionEvent, now: float) -> None:
         earlier: Vector = self._positions[0][1] if self._positions else {}
-        there = dict(self.stores.positions())
+        there = self.stores.positions()
         actors = self.stores.actors_of(frozenset(event.peers))
         for peer in event.peers:
             here = joined(dict(earlier), dict(self.stores.held_by(peer)))

@@ -257,5 +257,6 @@ class PartitionPositions(NamedTuple):
         version can be arbitrarily old, so it also needs a version from this side.
         """
         seen = [{one.actor: one.seq} for one in (found.winner, *found.losers) if one is not None]
-        came = any(self.came(dot) for dot in seen)
-        return came and (found.reason != OVERWRITTEN or any(self.went(dot) for dot in seen))
+        return any(map(self.came, seen)) and (
+            found.reason != OVERWRITTEN or any(map(self.went, seen))
+        )

@@ -123,8 +123,7 @@ class PartitionStores:
         return done
 
     def positions(self) -> Mapping[int, int]:
-        stores = self._stores
-        return dict(stores.replica.applied) if stores.is_open else {}
+        return dict(self._stores.replica.applied) if self._stores.is_open else {}
 
     def held_by(self, peer: str) -> Mapping[int, int]:
         stores = self._stores

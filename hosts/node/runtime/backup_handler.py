@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 from quorate.consistency.replica.import_export import CopiedStates, Piece
@@ -57,7 +58,7 @@ IDLE_S: Final = 120.0
 ABOUT_WAIT_S: Final = 5.0
 COPIES_MAX: Final = 2
 
-Answer = Callable[[list[Any]], Awaitable[object]]
+Answer = Callable[..., Awaitable[object]]
 
 
 class _ServedCopy:
@@ -112,18 +113,15 @@ class BackupHandler:
             END: self._end,
         }
         for method, answer in answers.items():
-            host.group.requests.handle(method, self._handler(answer))
+            host.group.requests.handle(method, partial(self._on_request, answer))
 
-    def _handler(self, answer: Answer) -> Callable[[str, list[Any], Reply], None]:
-        def handle(peer: str, args: list[Any], reply: Reply) -> None:
-            self._tasks.spawn(self._reply(answer, args, reply))
-
-        return handle
+    def _on_request(self, answer: Answer, peer: str, args: list[Any], reply: Reply) -> None:
+        self._tasks.spawn(self._reply(answer, args, reply))
 
     @staticmethod
     async def _reply(answer: Answer, args: list[Any], reply: Reply) -> None:
         try:
-            reply(await answer(args))
+            reply(await answer(*args))
         except QuorateError as error:
             reply(error)
         except (TypeError, ValueError, KeyError, IndexError) as error:
@@ -131,17 +129,16 @@ class BackupHandler:
 
     # --- agent turns ------------------------------------------------------------------------------
 
-    async def _hold(self, args: list[Any]) -> bool:
-        number, seconds = args
+    async def _hold(self, number: int, seconds: float) -> bool:
         return await self._pause.hold(int(number), float(seconds))
 
-    async def _release(self, args: list[Any]) -> bool:
-        return self._pause.release(int(args[0]))
+    async def _release(self, number: int) -> bool:
+        return self._pause.release(int(number))
 
     # --- copies -----------------------------------------------------------------------------------
 
-    async def _prepare(self, args: list[Any]) -> None:
-        await self._catch_up(float(args[1]))
+    async def _prepare(self, number: int, seconds: float) -> None:
+        await self._catch_up(float(seconds))
         replica = self._stores.parts.replica
         flushed: asyncio.Future[None] = self._host.loop.create_future()
         replica.flush(lambda _: resolve(flushed))
@@ -170,13 +167,13 @@ class BackupHandler:
                 )
         return [peer for peer in replica.others() if replica.freshness.fresh_at([peer]) < began]
 
-    async def _copy(self, args: list[Any]) -> list[str]:
-        number = int(args[0])
+    async def _copy(self, number: int, seconds: float) -> list[str]:
+        number = int(number)
         if self._stopped:
             raise Unavailable("the host is stopped or stopping")
         if len(self._served) >= COPIES_MAX:
             raise Overloaded(f"this host is already taking part in {COPIES_MAX} backups")
-        unreachable = await self._catch_up(float(args[1]))
+        unreachable = await self._catch_up(float(seconds))
         served = self._served[number] = _ServedCopy(await self.copies.stores(f"{number:x}"))
         self._restart_idle_timer(number, served)
         return unreachable
@@ -185,18 +182,17 @@ class BackupHandler:
         """Restart the timer that deletes an idle copy."""
         served.timer.cancel()
         served.timer = self._host.loop.call_later(
-            IDLE_S, lambda: self._tasks.spawn(self._end([number]))
+            IDLE_S, lambda: self._tasks.spawn(self._end(number))
         )
 
-    def _asked(self, number: object) -> _ServedCopy:
-        served = self._served.get(number) if isinstance(number, int) else None
-        if served is None or not isinstance(number, int):
+    def _asked(self, number: int) -> _ServedCopy:
+        if (served := self._served.get(number)) is None:
             raise Refused("a host no longer has its copy for this backup: retry the backup")
         self._restart_idle_timer(number, served)
         return served
 
-    async def _about(self, args: list[Any]) -> list[Any] | None:
-        served = self._asked(args[0])
+    async def _about(self, number: int) -> list[Any] | None:
+        served = self._asked(number)
         try:
             async with asyncio.timeout(ABOUT_WAIT_S):
                 size_bytes = await served.copy.ready()
@@ -206,20 +202,17 @@ class BackupHandler:
         used = await served.copy.read(lambda _: {s: found.partitions(s) for s in found.stores})
         return [sorted(found.stores), found.applied, found.actors, size_bytes, used]
 
-    async def _states(self, args: list[Any]) -> object:
-        number, store, partition, start = args
+    async def _states(self, number: int, store: str, partition: int, start: bytes) -> object:
         return await self._asked(number).piece(lambda copy: copy.states(store, partition, start))
 
-    async def _conflicts(self, args: list[Any]) -> object:
-        number, store, start = args
+    async def _conflicts(self, number: int, store: str, start: bytes) -> object:
         return await self._asked(number).piece(lambda copy: copy.conflicts(store, start))
 
-    async def _part(self, args: list[Any]) -> bytes:
-        number, offset = args
+    async def _part(self, number: int, offset: int) -> bytes:
         return self._asked(number).long[offset : offset + PART_BYTES]
 
-    async def _end(self, args: list[Any]) -> None:
-        served = self._served.pop(int(args[0]), None)
+    async def _end(self, number: int) -> None:
+        served = self._served.pop(int(number), None)
         if served is not None:
             served.timer.cancel()
             await served.copy.close()
@@ -227,6 +220,6 @@ class BackupHandler:
     async def close(self) -> None:
         """Delete all copies. Call this before the host's files are closed."""
         self._stopped = True
-        await asyncio.gather(*(self._end([number]) for number in list(self._served)))
+        await asyncio.gather(*map(self._end, list(self._served)))
         self._tasks.cancel()
         await self._tasks.wait()

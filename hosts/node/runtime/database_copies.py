@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, cast
 
 from quorate.consistency.replica.replica import STATE_TABLES
 from quorate.core.errors import StorageFull, Unavailable
@@ -24,11 +24,9 @@ from quorate.core.storage.folder import DATA_FILE, remove_tree
 from quorate.core.storage.lmdb_engine import LmdbEngine
 from quorate.core.storage.rewrite import missing_bytes
 from quorate.core.storage.state_store import StateStore
-from quorate.core.system.tasks import resolve, shield
+from quorate.core.system.tasks import resolve, retrieve_error, settle, shield
 from quorate.hosts.node.datadir.folder import COPIES, STORES_FORMAT, DataFolder
 from quorate.hosts.node.stores.stores import Stores
-
-T = TypeVar("T")
 
 
 class Copy:
@@ -51,21 +49,15 @@ class Copy:
         return self._folder / DATA_FILE
 
     def on_copied(self, error: Exception | None) -> None:
-        """Record that the file is complete, or that copying failed."""
-        if self._copied.done():
-            return
-        if error is None:
-            self._copied.set_result(None)
-        else:
-            self._copied.set_exception(error)
-            self._copied.exception()  # mark it as retrieved, because nobody may be waiting
+        settle(self._copied, error)
+        retrieve_error(self._copied)  # nobody may be waiting
 
     async def ready(self) -> int:
         """Wait for the copy and return its byte size. Raises `StorageFull`, `StorageFailed`."""
         await shield(self._copied)
         return self.file.stat().st_size
 
-    async def read(self, reader: Callable[[Engine], T], /) -> T:
+    async def read[T](self, reader: Callable[[Engine], T], /) -> T:
         """Call `reader(engine)` in the copy's thread."""
         await self.ready()
         if self._closed:
@@ -74,7 +66,7 @@ class Copy:
             self._thread, self._read_in_thread, reader
         )
 
-    def _read_in_thread(self, reader: Callable[[Engine], T]) -> T:
+    def _read_in_thread[T](self, reader: Callable[[Engine], T]) -> T:
         if self._engine is None:
             self._engine = LmdbEngine(
                 self._folder,
@@ -139,7 +131,7 @@ class Copies:
         return await self._begun(copy, begun)
 
     def _new(self, name: str, of: StateStore, tables: Iterable[str], version: int) -> Copy:
-        self._check_for_room(of.statistics())
+        self._check_for_room(cast(Any, of.statistics())["engine"].get("used_bytes", 0))
         return Copy(self._folder / name, tables, version)
 
     async def _begun(self, copy: Copy, begun: asyncio.Future[None]) -> Copy:
@@ -152,10 +144,7 @@ class Copies:
             raise
         return copy
 
-    def _check_for_room(self, statistics: dict[str, object]) -> None:
-        engine = statistics.get("engine")
-        used = engine.get("used_bytes", 0) if isinstance(engine, dict) else 0  # pyright: ignore[reportUnknownVariableType, reportUnknownMemberType]
-        wanted = used if isinstance(used, int) else 0
+    def _check_for_room(self, wanted: int) -> None:
         path = self._data.path
         if (missing := missing_bytes(path, wanted)) > 0:
             raise StorageFull(
@@ -169,7 +158,7 @@ def _tell(copy: Copy, begun: asyncio.Future[None]) -> Done:
 
     def done(error: Exception | None) -> None:
         copy.on_copied(error)
-        if error is not None and not begun.done():
-            begun.set_exception(error)
+        if error is not None:
+            settle(begun, error)
 
     return done

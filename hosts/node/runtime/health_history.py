@@ -11,14 +11,13 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.admission import LineStatistics
-from quorate.core.errors import QuorateError
 from quorate.core.system.clock import NO_TIMER
+from quorate.core.system.tasks import answers_of
 
 if TYPE_CHECKING:
     from quorate.core.group.group import Group
@@ -71,14 +70,10 @@ class History:
     async def of_cluster(self, members: Sequence[str], timeout_s: float) -> dict[str, Any]:
         """Add up the histories of the members that answer, and name the others in `missing`."""
         group, now = self._group, self._group.clock.wall()
-        found: dict[str, list[Any]] = {}
-
-        async def ask(host: str) -> None:
-            with suppress(QuorateError):  # it is unreachable
-                seconds = min(timeout_s, ASK_MAX_S)
-                found[host] = await group.requests.ask(host, HISTORY, [], seconds)
-
-        await asyncio.gather(*map(ask, members))
+        seconds = min(timeout_s, ASK_MAX_S)
+        found = await answers_of(
+            members, lambda host: group.requests.ask(host, HISTORY, [], seconds)
+        )
         missing = [host for host in members if host not in found]
         return {**added_up(found.values(), now), "missing": missing}
 

@@ -36,6 +36,7 @@ from quorate.core.raft.members import Configuration
 from quorate.core.raft.messages import MalformedMessage
 from quorate.core.raft.state import Results
 from quorate.core.system.clock import NO_TIMER, Clock, Scheduler, SystemClock
+from quorate.core.system.tasks import answers_of
 from quorate.core.wire.frames import ProtocolError
 from quorate.core.wire.heartbeat_threads import LISTENS
 from quorate.core.wire.mesh_interface import Links
@@ -56,7 +57,7 @@ from quorate.hosts.node.bootstrap.catch_up import CatchUp
 from quorate.hosts.node.bootstrap.copied_folders import CopiedFolderCheck
 from quorate.hosts.node.datadir import diverged
 from quorate.hosts.node.datadir.backup_records import is_paused
-from quorate.hosts.node.datadir.folder import RESTORED, DataFolder
+from quorate.hosts.node.datadir.folder import RESTORED, DataFolder, latest_configuration
 from quorate.hosts.node.disk_space.compaction import Compactor
 from quorate.hosts.node.disk_space.reserve import DiskReserve
 from quorate.hosts.node.disk_space.usage import DiskUsage
@@ -111,7 +112,7 @@ class Runtime(Hooks):
         folder: DataFolder,
         loop: asyncio.AbstractEventLoop,
         on_fatal: OnFatal,
-        dependencies: HostDependencies | None = None,
+        dependencies: HostDependencies,
     ) -> None:
         self.host_id = host_id
         self.settings = settings
@@ -125,9 +126,9 @@ class Runtime(Hooks):
         self.driver: RaftDriver | None = None
         self._on_fatal = on_fatal
         self.loop = loop
-        self.dependencies = dependencies or HostDependencies()
-        self.clock: Clock = self.dependencies.clock
-        self._rng = self.dependencies.rng
+        self.dependencies = dependencies
+        self.clock: Clock = dependencies.clock
+        self._rng = dependencies.rng
         self.departure = Departure(self.clock.monotonic, settings.stop_timeout_s)
         self._majority_lost_at = math.inf
         self._leader_poll = NO_TIMER
@@ -135,7 +136,7 @@ class Runtime(Hooks):
         self.reporter = Reporter(host_id, self.host_log, self.clock.monotonic, self.departure)
         later = loop.call_later
         self.bootstrap = Bootstrap(
-            host_id, settings, folder, self.clock, later, self.dependencies.fresh_bytes
+            host_id, settings, folder, self.clock, later, dependencies.fresh_bytes
         )
         self.own_address = OwnAddress(host_id, settings, folder.path)
         self.mesh = self._make_mesh(listen)
@@ -183,7 +184,7 @@ class Runtime(Hooks):
         )
         self._malformed: MalformedMessage | None = None
         """Set if the Raft message that is being handled turns out to be malformed."""
-        self.stores = Stores(self, self.dependencies.fresh_bytes)
+        self.stores = Stores(self, dependencies.fresh_bytes)
         self._catch_up = CatchUp(folder, self.group, self.stores, self._tasks)
         self.group.error_log.report = self.stores.on_problem
         self.caches = Caches(self.group, self.leases, self.stores.key_versions)
@@ -205,7 +206,7 @@ class Runtime(Hooks):
         self.partition.listeners.append(self._emit_partition)
         self.group.requests.handle(STOPPING, self._on_peer_stopping)
         self._waker: Waker | None = None
-        copies = self.dependencies.make_copies(folder, self.stores)
+        copies = dependencies.make_copies(folder, self.stores)
         self.backups = BackupHandler(self, self.stores, self.agents.parts.states.pause, copies)
         self.stall_monitor = StallMonitor(self)
         self._leader_check: LeaderCheck | None = None
@@ -235,7 +236,7 @@ class Runtime(Hooks):
     def _make_mesh(self, listen: str) -> Links:
         settings, journal = self.settings, self.folder.journal
         joins = settings.join or settings.peers_name is not None
-        waits = joins and not journal.configuration_at(journal.last_index)[1].members
+        waits = joins and not latest_configuration(journal).members
 
         def on_stranger(peer: str, about: PeerMetadata) -> bool:
             if waits:
@@ -593,8 +594,10 @@ class Runtime(Hooks):
         ]
 
     def _members_to_compare(self) -> tuple[list[str], tuple[str, ...]]:
-        others = [m.id for m in self.configuration.members if m.id != self.host_id]
-        return others, self.configuration.voters
+        return self.other_members(), self.configuration.voters
+
+    def other_members(self) -> list[str]:
+        return [member.id for member in self.configuration.members if member.id != self.host_id]
 
     # --- shutdown ---------------------------------------------------------------------------------
 
@@ -617,9 +620,8 @@ class Runtime(Hooks):
 
     async def announce_stop(self, timeout_s: float) -> None:
         """Tell the other hosts that this one stops on purpose, so that they do not warn of it."""
-        peers = [peer for peer in self._members_to_compare()[0] if self.relay.is_up(peer)]
-        notices = (self.group.requests.ask(peer, STOPPING, [], timeout_s) for peer in peers)
-        await asyncio.gather(*notices, return_exceptions=True)
+        peers = filter(self.relay.is_up, self.other_members())
+        await answers_of(peers, lambda peer: self.group.requests.ask(peer, STOPPING, [], timeout_s))
 
     def _on_peer_stopping(self, peer: str, args: list[Any], reply: Reply) -> None:
         self.reporter.on_peer_stopping(peer)

@@ -29,7 +29,7 @@ from quorate.core.wire.mesh import Mesh
 from quorate.core.wire.mesh_interface import Links
 from quorate.core.wire.peer_metadata import PeerMetadata
 from quorate.hosts.node.bootstrap.addresses import OwnAddress, peer_addresses
-from quorate.hosts.node.datadir.folder import read_log
+from quorate.hosts.node.datadir.folder import latest_configuration, read_log
 from quorate.hosts.node.runtime.dependencies import HostDependencies
 from quorate.hosts.node.runtime.wiring import auth_of
 from quorate.hosts.settings.config import Settings
@@ -54,7 +54,7 @@ def member_below_floor(host_id: str, data: Path, settings: Settings) -> StoredMe
         if log is None or log.lmdb.store.command_version >= COMMAND_VERSION_MIN:
             return None
         journal = Journal(log)
-        members = peer_addresses(host_id, journal.configuration_at(journal.last_index)[1])
+        members = peer_addresses(host_id, latest_configuration(journal))
         peers = {peer: at for peer, at in members.items() if at}
         peers |= {peer: at for peer, at in settings.listed_peers.items() if peer in members}
         about = {

@@ -21,6 +21,7 @@ from quorate.core.group.group import Group
 from quorate.core.group.rpc import PING, REPLACE, SURVEY, Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
+from quorate.core.system.tasks import answers_of
 from quorate.core.wire.limits import SOCKET_BYTES
 from quorate.hosts.node.stalls.pings import SLOWER_RATIO, majority_round_trip, round_trips
 
@@ -192,15 +193,11 @@ class LeaderCheck:
     async def _survey(
         self, voters: list[str], silent: Sequence[str] = ()
     ) -> dict[str, SurveyAnswer]:
-        reports: dict[str, SurveyAnswer] = {}
+        async def ask(voter: str) -> SurveyAnswer:
+            fields = await self._requests.ask(voter, SURVEY, [*silent], SURVEY_TIMEOUT_S)
+            return SurveyAnswer(*fields[:4])  # a later release may add fields
 
-        async def ask(voter: str) -> None:
-            with suppress(QuorateError):
-                fields = await self._requests.ask(voter, SURVEY, [*silent], SURVEY_TIMEOUT_S)
-                reports[voter] = SurveyAnswer(*fields[:4])  # a later release may add fields
-
-        await asyncio.gather(*map(ask, voters))
-        return reports
+        return await answers_of(voters, ask)
 
     def _on_survey(self, peer: str, args: list[Any], reply: Reply) -> None:
         self._tasks.spawn(answer(self._report(args), reply))
