@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 from quorate.chaos.virtual.storage.disk_model import DiskModel
 from quorate.chaos.virtual.storage.memory_engine import MemoryEngine
@@ -17,8 +16,6 @@ from quorate.hosts.node.backup.restore import NO_LOOP
 from quorate.hosts.node.datadir.folder import DataFolder
 from quorate.hosts.node.runtime.database_copies import Copies, Copy
 from quorate.hosts.node.stores.stores import Stores
-
-T = TypeVar("T")
 
 
 class VirtualCopies(Copies):
@@ -49,7 +46,7 @@ class _VirtualCopy(Copy):
             self._reader = MemoryEngine(self._tables, NO_LOOP, self._disk, image=image)
         return sum(map(self._reader.size_bytes, self._tables))
 
-    async def read(self, look: Callable[[Engine], T]) -> T:
+    async def read[T](self, look: Callable[[Engine], T]) -> T:
         await self.ready()
         assert self._reader is not None
         return look(self._reader)

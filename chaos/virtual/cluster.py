@@ -16,7 +16,7 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from quorate.chaos.patches import changed
 from quorate.chaos.virtual.faults import CLOCKS, DISKS, LINKS, PROCESSES, possible
@@ -36,8 +36,6 @@ from quorate.hosts.node.host import Host
 from quorate.hosts.testing.cluster import Cluster
 from quorate.hosts.testing.cluster_programs import HostPrograms
 from quorate.hosts.testing.rolling_restart import WAIT_S, restart_when_safe
-
-T = TypeVar("T")
 
 KILLS = ("kill", "kill_leader", "kill_some", "kill_all")
 PAUSES = ("pause", "pause_leader")
@@ -129,7 +127,7 @@ class SharedLoop(IncarnationLoop):
                 self._uncaught = context.get("exception")
             super().call_exception_handler(context)
 
-    def run_until_complete(self, future: Generator[Any, None, T] | Awaitable[T]) -> T:
+    def run_until_complete[T](self, future: Generator[Any, None, T] | Awaitable[T]) -> T:
         """Run `future` to completion. Raises `AssertionError` at the first invariant violation."""
         __tracebackhide__ = True
         awaitable = cast("Awaitable[T]", future)
@@ -252,7 +250,7 @@ class VirtualPrograms(HostPrograms):
         super().__init__()
         self._processes = processes
 
-    def _create_task(
+    def _create_task[T](
         self, loop: asyncio.AbstractEventLoop, host: Host, work: Coroutine[Any, Any, T]
     ) -> asyncio.Task[T]:
         task = loop.create_task(work)

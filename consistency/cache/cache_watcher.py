@@ -21,6 +21,7 @@ from quorate.consistency.cache.records import (
     Entry,
     Flight,
 )
+from quorate.core.coordination.key_pages import key_pages
 from quorate.core.errors import Compacted, QuorateError, Stopped
 from quorate.core.group.group import Group
 from quorate.core.group.watch import Event, Watch
@@ -109,23 +110,14 @@ class CacheWatcher:
 
     async def _load(self) -> None:
         """Index the existing entries."""
-        start = ENTRY_MARK
-        while True:
-            rows = self.group.machine.kv_range(
-                start=start,
-                stop=chr(ord(ENTRY_MARK) + 1),
-                ns=self.namespace,
-                limit=LOAD_PAGE_RECORDS,
-            )
+        async for rows in key_pages(
+            self.group.machine, self.namespace, ENTRY_MARK, LOAD_PAGE_RECORDS
+        ):
             for row in rows:
                 entry = records.decode_bytes(row.value)
                 if isinstance(entry, Entry):
                     age_s = (self.now_ms() - entry.at_ms) / 1000
                     self._add(row.key[1:], row.mod_revision, entry, age_s)
-            if len(rows) < LOAD_PAGE_RECORDS:
-                return
-            start = rows[-1].key + "\0"
-            await asyncio.sleep(0)
 
     def _on_gap(self) -> None:
         """Reset the index and wake all callers, because events were missed."""

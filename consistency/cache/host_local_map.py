@@ -20,7 +20,8 @@ class LocalLayer:
     1,000,000 keys, it rejects new ones.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, entries_max: int = ENTRIES_MAX) -> None:
+        self._entries_max = entries_max
         self._values: dict[str, Any] = {}
 
     def put(self, key: str, value: Any) -> None:
@@ -36,8 +37,8 @@ class LocalLayer:
         """
         if not isinstance(key, str):  # pyright: ignore[reportUnnecessaryIsInstance]
             raise UsageError(f"a key is a str, not {type(key).__name__}")
-        if key not in self._values and len(self._values) >= ENTRIES_MAX:
-            raise LimitExceeded(f"the local layer holds {ENTRIES_MAX} keys already")
+        if key not in self._values and len(self._values) >= self._entries_max:
+            raise LimitExceeded(f"the local layer holds {self._entries_max} keys already")
         self._values[key] = value
 
     def get(self, key: str, default: D = None) -> Any | D:

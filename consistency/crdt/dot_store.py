@@ -8,7 +8,7 @@ of the contexts, so merging a delta does not scan a large store.
 from __future__ import annotations
 
 from collections.abc import Mapping, MutableMapping
-from typing import Any, ClassVar, Generic, Self, TypeVar
+from typing import Any, ClassVar, Self
 
 from quorate.consistency.crdt.base import Crdt
 from quorate.consistency.crdt.overlay import Overlay
@@ -16,10 +16,8 @@ from quorate.consistency.crdt.values import listed, named, natural
 from quorate.consistency.versions.context import CausalContext, Spans, inside
 from quorate.core.values.codec import Malformed
 
-P = TypeVar("P")
 
-
-class DotStore(Crdt, Generic[P]):
+class DotStore[P](Crdt):
     """A CRDT whose store is `dots[actor][seq] = payload`. Inner dicts are never empty."""
 
     __slots__ = ("dots",)

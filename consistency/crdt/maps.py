@@ -21,6 +21,7 @@ from quorate.consistency.crdt.values import FIELD, listed
 from quorate.consistency.versions.context import CausalContext
 from quorate.core.errors import LimitExceeded, UsageError, WrongType
 from quorate.core.values.codec import Malformed
+from quorate.core.values.value_checks import check_text
 
 
 class OrMap(Crdt):
@@ -210,10 +211,7 @@ def _check_key(key: object) -> None:
     """Raise `UsageError` unless `key` is a valid Unicode string within the size limit."""
     if type(key) is not str:
         raise UsageError(f"a key of an or_map must be a str, not {type(key).__name__}")
-    try:
-        size = len(key.encode())
-    except UnicodeEncodeError as error:
-        raise UsageError(f"a key of an or_map is not valid Unicode: {error}") from error
+    size = len(check_text(key, "a key of an or_map").encode())
     if size > MAP_KEY_BYTES_MAX:
         raise LimitExceeded(f"a map key has {size} bytes; the limit is {MAP_KEY_BYTES_MAX}")
 

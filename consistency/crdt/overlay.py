@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, MutableMapping
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class Overlay(MutableMapping[K, V]):
+class Overlay[K, V](MutableMapping[K, V]):
     """A copy of `base` in constant time. It is valid for as long as `base` does not change.
 
     Mutable values need `fork`, which copies a value of `base` when it is first read.

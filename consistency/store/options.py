@@ -5,7 +5,6 @@ An unknown or invalid option raises `UsageError` before anything is written.
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Mapping
 from typing import Any, NamedTuple, TypedDict
 
@@ -17,6 +16,7 @@ from quorate.consistency.store.session import Session
 from quorate.core.calls.retry import Retry, retry_of
 from quorate.core.errors import NotCommitted, UsageError
 from quorate.core.group.idempotency import check_request_id
+from quorate.core.structures.suggestions import did_you_mean
 
 
 class UpdateOptions(TypedDict, total=False):
@@ -96,8 +96,7 @@ class Defaults(NamedTuple):
 def check_names(options: Mapping[str, Any], known: tuple[str, ...], what: str) -> None:
     for name in options:
         if name not in known:
-            near = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
-            hint = f"did you mean {near[0]!r}?" if near else f"the options are {', '.join(known)}"
+            hint = did_you_mean(name, known, f"the options are {', '.join(known)}")
             raise UsageError(f"{what}: there is no option {name!r}; {hint}")
 
 

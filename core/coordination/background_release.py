@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.core.calls.retry import Backoff
 from quorate.core.errors import QuorateError, RemovedFromCluster
@@ -19,7 +19,6 @@ from quorate.core.machine.commands import Command
 from quorate.core.machine.results import Result
 from quorate.core.system.tasks import cancel_and_wait
 
-T = TypeVar("T")
 TRY_S = 2.0
 PAUSE_S = 0.5
 SIZE_BYTES = 64
@@ -36,7 +35,7 @@ class BackgroundReleases:
         """Propose the command in a task that retries, and returns the result if there is one."""
         return self._tasks.spawn(self.until_answered(command))
 
-    def run(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Like `soon`, for cleanup that needs more than one command."""
         return self._tasks.spawn(work)
 

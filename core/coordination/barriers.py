@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from quorate.core.calls.retry import Backoff, OutcomeTracker
 from quorate.core.coordination.claims import Claims, LocalParties
@@ -37,7 +37,6 @@ from quorate.core.group.watch import Watch
 from quorate.core.machine import argument_checks
 from quorate.core.machine.limits import TXN_OPS_MAX
 
-T = TypeVar("T")
 PARTIES_MAX: Final = 1024
 PARTY_BYTES_MAX: Final = 128
 TTL_S: Final = 10.0
@@ -151,7 +150,7 @@ class Barrier:
                 claims.leave(KIND, self.name, leaving)
         return place
 
-    async def _with_retries(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         while True:
             async with Backoff(
                 AGAIN_S, gives_up=lambda error: not may_pass(self._transport, error)

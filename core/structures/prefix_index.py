@@ -8,12 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from itertools import takewhile
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class PrefixIndex(Generic[T]):
+class PrefixIndex[T]:
     """Items indexed by prefix. An empty index is false."""
 
     __slots__ = ("_by_prefix", "_lengths")

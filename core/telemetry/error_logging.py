@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Generator, Hashable
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Literal, TypeVar, get_args
+from typing import Any, Final, Literal, get_args
 
 from quorate.core.errors import AgentError, QuorateError, Unavailable
 from quorate.core.structures.dicts import drop_oldest
@@ -155,7 +155,6 @@ class PersistentErrors:
 # --------------------------------------------------------------------------------------------------
 # Deduplicates and rate-limits log messages, in bounded memory.
 
-T = TypeVar("T")
 
 LINES_MAX: Final = 10
 """The maximum number of lines of one kind within `WINDOW_S`."""
@@ -180,7 +179,7 @@ class RepeatFilter:
         return last is None or now - last > QUIET_S
 
 
-class LogThrottle(Generic[T]):
+class LogThrottle[T]:
     """Logs up to `lines_max` lines in each window.
 
     At the end of a window with more lines, it logs `rest(number omitted, last omitted line)`.

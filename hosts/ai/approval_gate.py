@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -22,6 +21,7 @@ from pydantic_ai.toolsets import (
 )
 
 from quorate.core.errors import UsageError
+from quorate.core.structures.suggestions import did_you_mean
 from quorate.hosts.ai.durable_backend import is_recorded
 from quorate.hosts.ai.toolsets import Tools, Toolset
 
@@ -105,11 +105,10 @@ class AskFirst(AbstractCapability[Any]):
         known = sorted(self._known)
         for name in self._names:
             if name not in known:
-                near = difflib.get_close_matches(name, known, 1)
                 raise UsageError(
                     f"chat {self._chat!r}: ask_first names {name!r}, and its tools are "
                     f"{', '.join(known) or 'none':.500}: "
-                    + (f"did you mean {near[0]!r}?" if near else "correct or remove the name")
+                    + did_you_mean(name, known, "correct or remove the name")
                 )
 
 

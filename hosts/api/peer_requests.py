@@ -29,6 +29,7 @@ from quorate.core.values import codec
 from quorate.hosts.agents.directory import host_overrides
 from quorate.hosts.agents.health.latency_targets import LatencyTargets
 from quorate.hosts.agents.model.lifecycle import Status
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.user_code.failures import as_agent_error
 
 if TYPE_CHECKING:
@@ -59,7 +60,7 @@ COMING_S: Final = 2.0
 
 
 @dataclass(eq=False, repr=False)
-class AgentRpc:
+class AgentRpc(TaskOwner):
     """Sends this host's requests about agents, and answers those of other hosts."""
 
     context: AgentContext
@@ -308,9 +309,6 @@ class AgentRpc:
     def _on_drain(self, peer: str, args: list[Any], reply: Reply) -> None:
         until = self._now() + int(args[0]) / 1000
         self._answer(self.drainer.run(until), reply)
-
-    def stop(self) -> None:
-        self._tasks.cancel()
 
 
 async def _value_of(state: Any, key: str) -> Any:

@@ -12,7 +12,7 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse
-from typing import Any, NamedTuple, Self, TypeVar, cast
+from typing import Any, NamedTuple, Self, cast
 from urllib.parse import urlsplit
 
 from quorate.core.errors import UsageError
@@ -23,8 +23,6 @@ EVENT_BYTES_MAX = 64 << 20
 SILENCE_S = 60.0
 """The idle timeout of a streamed response. Hosts send keepalives four times as often."""
 PORTS = {"http": 80, "https": 443}
-
-T = TypeVar("T")
 
 
 class Problem(Exception):
@@ -157,7 +155,7 @@ class Exchange:
         self._answer = connection.getresponse()
         return None if in_pieces and self._answer.status == 200 else self._answer.read()
 
-    async def _do(self, work: Callable[[], T], timeout_s: float, *, sent: bool = False) -> T:
+    async def _do[T](self, work: Callable[[], T], timeout_s: float, *, sent: bool = False) -> T:
         try:
             return await beside(work, timeout_s)
         except (OSError, HTTPException, UnicodeError) as error:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
 from weakref import WeakSet
 
 from quorate.consistency.cache.cache import Cache
@@ -75,7 +75,6 @@ from quorate.hosts.settings.value_checks import check_placeholder, checked_path
 if TYPE_CHECKING:
     from quorate.hosts.node.backup.info import BackupInfo
 
-T = TypeVar("T")
 State = Literal["new", "starting", "running", "stopping", "stopped", "failed"]
 if "quorate.hosts.client.client" in sys.modules:  # its deferred import would block a host's loop
     import_module("quorate.hosts.client.services")
@@ -350,7 +349,7 @@ class Host(Client, PublicApi):
             raise Timeout(f"host {self.id!r} is not ready after {timeout:g} s: {waits_for}")
         raise error
 
-    async def _wait_until(self, look: Callable[[], T | None], timeout_s: float, what: str) -> T:
+    async def _wait_until[T](self, look: Callable[[], T | None], timeout_s: float, what: str) -> T:
         """Return the first result of `look()` that is not None, or raise `Timeout(what)`.
 
         `look` is called again whenever the leader or the membership changes.

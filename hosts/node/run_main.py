@@ -16,7 +16,7 @@ import threading
 from collections.abc import Coroutine, Generator
 from contextlib import contextmanager
 from types import FrameType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from quorate.core.system.tasks import end_tasks, start_task
 from quorate.hosts.node import shutdown
@@ -26,7 +26,6 @@ from quorate.hosts.queues import sigterm
 from quorate.hosts.queues.workers import REPORT_S
 from quorate.hosts.settings.loop import loop_factory
 
-R = TypeVar("R")
 MAIN_S: Final = 5.0
 """How long `main` may clean up before the hosts are stopped anyway."""
 TASKS_S: Final = 1.0
@@ -76,7 +75,7 @@ class _Program:
         self._shutdown: asyncio.Task[None] | None = None
         self._limit: threading.Timer | None = None
 
-    async def whole(self, main: Coroutine[Any, Any, R]) -> R:
+    async def whole[R](self, main: Coroutine[Any, Any, R]) -> R:
         """Run `main`, then stop the remaining hosts and tasks."""
         self._main = asyncio.current_task()
         if self.is_signalled:  # SIGTERM arrived before there was a task to cancel

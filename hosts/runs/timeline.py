@@ -13,6 +13,7 @@ from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from quorate.core.coordination.key_pages import key_pages
 from quorate.core.errors import QuorateError, UsageError
 from quorate.core.machine.large_values import is_reference
 from quorate.core.machine.write_batch import OPEN_RUNS
@@ -137,13 +138,11 @@ async def _ask_host(group: Group, id_: str, timeout_s: float) -> tuple[str | Non
 
 async def _rows(group: Group, id_: str) -> dict[str, StepRow]:
     rows: dict[str, StepRow] = {}
-    prefix = start = f"{id_}*"
-    while page := group.machine.kv_range(prefix=prefix, start=start, ns=STEPS, limit=SLICE_ROWS):
+    prefix = f"{id_}*"
+    async for page in key_pages(group.machine, STEPS, prefix, SLICE_ROWS):
         for record in page:
             if (row := read_step(record.value)) is not None:
                 rows[record.key[len(prefix) :]] = row
-        start = page[-1].key + " "  # names are printable, so none sorts before this
-        await asyncio.sleep(0)
     return rows
 
 

@@ -20,6 +20,7 @@ from typing import Any, cast
 
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.errors import ConfigError
+from quorate.core.structures.suggestions import did_you_mean
 from quorate.core.version import COMMAND_VERSION
 from quorate.core.wire import address as addresses
 from quorate.hosts.settings.default_timeouts import DRAIN_TIMEOUT_S
@@ -338,8 +339,7 @@ def _is_address(value: object) -> bool:
 def suggestion(key: str, known: Iterable[str]) -> str:
     """Return the end of an error message that suggests the closest name or lists all names."""
     names = sorted(known)
-    near = difflib.get_close_matches(key, names, n=1, cutoff=0.6)
-    return f"; did you mean {near[0]!r}?" if near else f"; the valid names are {', '.join(names)}"
+    return "; " + did_you_mean(key, names, f"the valid names are {', '.join(names)}")
 
 
 def _checked(where: str, value: Any, hint: Any) -> Any:

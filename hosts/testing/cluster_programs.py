@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from types import FrameType
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary
 
 from quorate.core.errors import Stopped, Unavailable, UsageError
@@ -21,7 +21,6 @@ from quorate.core.errors import Stopped, Unavailable, UsageError
 if TYPE_CHECKING:
     from quorate.hosts.node.host import Host
 
-T = TypeVar("T")
 StartHook = Callable[["Host"], object]
 _owner: ContextVar[Host | None] = ContextVar("quorate_test_host", default=None)
 LOOP_MODULES = ("asyncio.", "quorate.chaos.virtual.loop")
@@ -80,7 +79,7 @@ class HostPrograms:
         for host in list(self._tasks):
             self.on_ended(host)
 
-    def spawn(self, host: Host, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, host: Host, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `work` in a task that ends with `host`, as do the tasks that it creates."""
         if self._loop is None or host not in self._tasks:
             work.close()
@@ -92,7 +91,7 @@ class HostPrograms:
         self._keep(host, task)
         return task
 
-    def _create_task(
+    def _create_task[T](
         self, loop: asyncio.AbstractEventLoop, host: Host, work: Coroutine[Any, Any, T]
     ) -> asyncio.Task[T]:
         context = copy_context()
@@ -122,7 +121,7 @@ class HostPrograms:
             tasks[task] = None
             task.add_done_callback(lambda done: tasks.pop(done, None))
 
-    async def watch(self, scenario: Coroutine[Any, Any, T]) -> T:
+    async def watch[T](self, scenario: Coroutine[Any, Any, T]) -> T:
         """Await `scenario`. If a start hook fails, cancel it and raise the hook's exception."""
         __tracebackhide__ = True
         task = asyncio.current_task()

@@ -21,7 +21,7 @@ import functools
 import inspect
 import math
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from quorate.hosts.node.host import Host
     from quorate.hosts.testing.cluster import Cluster
 
-T = TypeVar("T")
 Test = Callable[..., Coroutine[Any, Any, None]]
 FIXTURE = "quorate_cluster"
 START_TIMEOUT_S = 30.0
@@ -125,7 +124,7 @@ class RunningCluster:
         """
         self._programs.add(hook)
 
-    def spawn(self, host_id: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, host_id: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a coroutine once, in a task that ends when its host is killed or stopped.
 
         Args:

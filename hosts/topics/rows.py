@@ -8,11 +8,11 @@ is its kind and its names, separated by `*`.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Iterator
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+from quorate.core.coordination.key_pages import key_pages
 from quorate.core.errors import LimitExceeded
 from quorate.core.group.group import Group
 from quorate.core.machine import commands
@@ -231,15 +231,9 @@ def under(machine: Machine, *parts: str) -> dict[str, Any]:
 
 async def scan(group: Group, *parts: str) -> AsyncIterator[tuple[str, Any]]:
     """Like `under`, but yield to the event loop between pages, so rows may change meanwhile."""
-    prefix, start = key_of(*parts, ""), ""
-    while True:
-        page = group.machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=SCAN_ROWS)
+    async for page in key_pages(group.machine, NAMESPACE, key_of(*parts, ""), SCAN_ROWS):
         for record in page:
             yield record.key, codec.loads(record.value)
-        if len(page) < SCAN_ROWS:
-            return
-        start = page[-1].key + "\0"
-        await asyncio.sleep(0)
 
 
 def put(key: str, value: Any) -> Command:

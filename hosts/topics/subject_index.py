@@ -6,19 +6,15 @@ share both are compared one by one.
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 from quorate.core.machine.patterns import Pattern
 from quorate.core.structures.prefix_index import PrefixIndex
-
-T = TypeVar("T")
 
 
 def _end_of(pattern: Pattern) -> str:
     return pattern.text.rpartition("*")[2][::-1]
 
 
-class SubjectIndex(Generic[T]):
+class SubjectIndex[T]:
     """Values indexed by pattern. The index is false while it is empty."""
 
     def __init__(self) -> None:

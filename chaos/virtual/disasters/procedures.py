@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
-from typing import TypeVar
 
 from quorate.chaos.virtual import backups, disk_rollbacks
 from quorate.chaos.virtual.disasters.ledger import Ledger
@@ -22,7 +21,6 @@ from quorate.core.raft.journal import TABLES, Journal
 from quorate.hosts.node.backup.restore import NO_LOOP
 from quorate.hosts.node.host import Host
 
-T = TypeVar("T")
 Steps = Iterator[str]
 
 CALL_S = 2.0
@@ -266,7 +264,7 @@ class Procedures:
         else:
             yield from self._call(leader, what, call)
 
-    def _call(
+    def _call[T](
         self, machine: Machine, what: str, call: Callable[[Host], Awaitable[T]]
     ) -> Generator[str, None, T | None]:
         """Run `call` in the machine's process. Return None if the call or the process fails."""

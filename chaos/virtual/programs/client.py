@@ -8,7 +8,7 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.programs.calls import Ledger
@@ -18,7 +18,6 @@ from quorate.chaos.virtual.programs.syntax import ALWAYS, Sender
 from quorate.core.errors import QuorateError, Refused, StepsChanged
 from quorate.hosts.node.host import Host
 
-T = TypeVar("T")
 ENDED = ("done", "failed", "cancelled")
 AGAIN_S = 0.1
 CHECK_S = 0.5
@@ -64,7 +63,7 @@ class Client:
             key = f"retry-{history.era}"
             await self._call(lambda host, key=key: host.runs.get(self._id).retry(request_id=key))
 
-    async def _call(self, request: Callable[[Host], Awaitable[T]]) -> T:
+    async def _call[T](self, request: Callable[[Host], Awaitable[T]]) -> T:
         """Make an idempotent request on a random host, and repeat it until it succeeds."""
         world = self._history.world
         while True:

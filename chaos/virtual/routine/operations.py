@@ -9,14 +9,12 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Generator
 from itertools import zip_longest
-from typing import TypeVar
 
 import quorate
 from quorate.chaos.virtual.machine import Machine
 from quorate.chaos.virtual.nemesis import Nemesis
 from quorate.chaos.virtual.routine.workload import AGENTS
 
-T = TypeVar("T")
 Procedure = Generator[None]
 OPERATIONS = (
     "overlap",
@@ -52,7 +50,7 @@ class RoutineOperator:
             if self._world.now > until:
                 self._world.find(f"{HEALTHY_S:g} s after {operation!r}: {health.text}")
 
-    def _call(
+    def _call[T](
         self, machine: Machine, call: Callable[[quorate.Host], Awaitable[T]]
     ) -> Generator[None, None, T]:
         results: list[T] = []

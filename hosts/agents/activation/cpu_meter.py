@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 BeforeResume = Callable[[float], Awaitable[None]] | None
 
 
@@ -23,7 +22,7 @@ class CpuMeter:
         self.used_s = 0.0
 
     @types.coroutine
-    def drive(
+    def drive[T](
         self, work: Coroutine[Any, Any, T], gate: BeforeResume = None
     ) -> Generator[Any, Any, T]:
         """Await `work`, and add the time that it runs to `used_s`.

@@ -10,11 +10,9 @@ import asyncio
 import heapq
 from collections.abc import Collection
 from itertools import count
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from quorate.core.system.clock import NO_TIMER
-
-T = TypeVar("T")
 
 GATHER_S: Final = 0.5
 """How long a piece waits for the others of the same takeover, so that their rank can decide."""
@@ -22,7 +20,7 @@ SPACING_S: Final = 0.02
 """The gap between pieces whose wait is over, so that the order of their starts means something."""
 
 
-class _Waiter(NamedTuple, Generic[T]):
+class _Waiter[T](NamedTuple):
     order: tuple[int, int]
     piece: T
     since: float
@@ -30,7 +28,7 @@ class _Waiter(NamedTuple, Generic[T]):
     admitted: asyncio.Future[None]
 
 
-class Isolation(Generic[T]):
+class Isolation[T]:
     """The queue of one host.
 
     Args:

@@ -41,6 +41,7 @@ from quorate.hosts.agents.directory.hosts import (
 )
 from quorate.hosts.agents.model.classes import Classes
 from quorate.hosts.agents.model.context import AgentContext
+from quorate.hosts.agents.model.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -57,7 +58,7 @@ Listener = Callable[[str], None]
 """Called with "held", "doubtful" or "lost"."""
 
 
-class HostLease:
+class HostLease(TaskOwner):
     """Holds this host's lease, and publishes its labels, capacity, classes and draining flag."""
 
     def __init__(self, context: AgentContext, classes: Classes) -> None:
@@ -94,7 +95,6 @@ class HostLease:
         """Clear while activations of a lost lease remain, which a new lease would let act."""
         self.released.set()
         self._published: HostRow | None = None
-        self._stopped = False
         self._clock = context.group.clock.monotonic
         self._counts = dict.fromkeys(("joined", "doubtful", "lost", "keepalives"), 0)
 
@@ -437,10 +437,6 @@ class HostLease:
         self._valid_until = float("-inf")
         self._timer.cancel()
         self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        """Return when the tasks have ended, after `stop`."""
-        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -33,6 +33,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import drop_oldest, totals
 from quorate.hosts.agents.model import failed_starts
 from quorate.hosts.agents.model.failed_agents import end_pause, last_pause, next_pause
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.reminders.host_interface import DeliveryHost
 from quorate.hosts.agents.reminders.retries import describe_error
 
@@ -96,7 +97,7 @@ def _is_permanent(error: QuorateError) -> bool:
 
 
 @dataclass(eq=False, repr=False)
-class Restarts:
+class Restarts(TaskOwner):
     """Restarts the agents of one host.
 
     `deactivate(activation)` ends an activation and reroutes its waiting messages.
@@ -121,7 +122,6 @@ class Restarts:
         self.reasons: dict[Incarnation, tuple[float, str]] = {}
         """The Unix time and the reason of each agent's last failure on this host."""
         self._tasks = TaskSet(self.context.group.own_loop, "restart")
-        self._stopped = False
         self._counts = dict.fromkeys(("restarts", "given_up"), 0)
         self.last: deque[tuple[float, str, str]] = deque(maxlen=RESTARTS_KEPT)
         """(Unix time, agent, reason)"""
@@ -313,14 +313,6 @@ class Restarts:
         machine = self._group.machine
         starting = [one for one in live if failed_starts.is_supervised_start(machine, one.record)]
         await asyncio.gather(*map(end, starting))
-
-    def stop(self) -> None:
-        """Cancel all pending restarts. Safe to call twice."""
-        self._stopped = True
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {

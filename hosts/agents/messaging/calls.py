@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable
 from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.core.calls.admission import FULL_RETRY_AFTER_S
 from quorate.core.errors import (
@@ -59,7 +59,6 @@ if TYPE_CHECKING:
 
 SENDER_HAS_MOVED: Final = "sender_has_moved"
 """The option of a message that stays valid, because its sender left in good order."""
-S = TypeVar("S", bound=OutgoingMessage)
 MOVED_SENDERS_MAX: Final = 4096
 
 
@@ -250,7 +249,7 @@ class Calls:
             message.held_in = current_turn.get()
             self.own_loop.call_soon(partial(self._send_deferred, message))
 
-    def _make(
+    def _make[S: OutgoingMessage](
         self,
         kind: str,
         target: str,

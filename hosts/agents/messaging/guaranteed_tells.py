@@ -75,6 +75,7 @@ from quorate.hosts.agents.model.message import (
     Sender,
 )
 from quorate.hosts.agents.model.names import home_of
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.state.buffer import OutboxEntry, TurnBuffer
 
@@ -158,7 +159,7 @@ async def start_recipient(context: AgentContext, starts: Starts) -> None:
         await until_answered(lambda: starts(now() + timeout_s))
 
 
-class GuaranteedSender:
+class GuaranteedSender(TaskOwner):
     """The guaranteed tells that one host sends."""
 
     def __init__(
@@ -186,7 +187,6 @@ class GuaranteedSender:
         tell may be pending."""
         self._starting: dict[str, asyncio.Task[None]] = {}
         self._waiting = self._waiting_bytes = 0
-        self._stopped = False
 
     def tell(
         self,
@@ -553,11 +553,7 @@ class GuaranteedSender:
                 f"the host stopped with {count} dead letters that only it kept, which are lost; "
                 "retry such letters before you stop a host"
             )
-        self._stopped = True
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
+        super().stop()
 
     def statistics(self) -> dict[str, object]:
         return {"unacknowledged": self._waiting}

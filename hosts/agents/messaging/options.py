@@ -12,6 +12,7 @@ from typing import Any, Final
 from quorate.core.calls.retry import retry_of
 from quorate.core.errors import UsageError
 from quorate.core.group import fingerprints
+from quorate.core.values.value_checks import check_text
 from quorate.hosts.agents.model.message import MIN_VERSION
 
 REQUEST_ID_BYTES_MAX: Final = 256
@@ -52,10 +53,7 @@ def _version(value: Any) -> int:
 def _request_id(value: Any) -> str:
     if type(value) is not str or not value:
         raise UsageError(f"request_id= must be a non-empty string, not {value!r:.60}")
-    try:
-        size_bytes = len(value.encode())
-    except UnicodeEncodeError as error:
-        raise UsageError(f"request_id={value[:40]!r} is not valid Unicode") from error
+    size_bytes = len(check_text(value, "request_id=").encode())
     if size_bytes > REQUEST_ID_BYTES_MAX:
         raise UsageError(
             f"request_id={value[:40]!r}... has {size_bytes} bytes; the limit is "

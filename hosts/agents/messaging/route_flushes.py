@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from quorate.core.system.tasks import resolve
 from quorate.hosts.agents.messaging.envelope_batcher import EnvelopeBatcher
 from quorate.hosts.agents.model import envelope as wire
 
@@ -91,8 +92,8 @@ class Flushes:
 
     def _end(self, token: int, answered: bool) -> None:
         flush = self._waiting.pop(token, None)
-        if flush is not None and not flush.waiter.done():
-            flush.waiter.set_result(answered)
+        if flush is not None:
+            resolve(flush.waiter, answered)
 
     def stop(self) -> None:
         """End all pending flushes as unanswered."""

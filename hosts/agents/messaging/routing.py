@@ -49,6 +49,7 @@ from quorate.hosts.agents.model.failed_agents import (
 )
 from quorate.hosts.agents.model.message import TELL_KEPT_S, WAITING_BYTES_MAX, Message, Sender
 from quorate.hosts.agents.model.names import home_of
+from quorate.hosts.agents.model.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -69,7 +70,7 @@ def _wanted_kind(message: Message) -> str:
     return message.known.kind if isinstance(message, OutgoingMessage) and message.known else ""
 
 
-class MessageRouter:
+class MessageRouter(TaskOwner):
     """The message router of one host."""
 
     def __init__(
@@ -108,7 +109,6 @@ class MessageRouter:
         self._closing: dict[str, int] = {}
         """Host that is about to close its links -> the highest epoch that it may have had."""
         self._tasks = TaskSet(context.group.own_loop, "find an agent")
-        self._stopped = False
         self._counts = dict.fromkeys(("local", "remote", "held", "flushes"), 0)
 
     def dispatch(self, target: str, message: Message) -> None:
@@ -421,13 +421,13 @@ class MessageRouter:
         hinted_host, hinted_epoch = hold.hint
         if hinted_epoch > record.epoch and hinted_host and self._context.is_up(hinted_host):
             return hinted_host, hinted_epoch  # the peer's information is newer
-        if not directory.runs(record):
-            self._refuse_cut_off(target)
-            await directory.wait(target, min(until, self._clock() + CHECK_AGAIN_S))
-            return "", 0
         host = record.host
-        if not (self._may_act() if host == self._host_id else self._context.is_up(host)):
-            self._refuse_cut_off(target)
+        is_reachable = self._may_act() if host == self._host_id else self._context.is_up(host)
+        if not (directory.runs(record) and is_reachable):
+            if self._context.cut_off():
+                raise Partitioned(
+                    f"agent {target!r}: this host cannot reach a majority or the agent's host"
+                )
             await directory.wait(target, min(until, self._clock() + CHECK_AGAIN_S))
             return "", 0
         return host, record.epoch
@@ -444,12 +444,6 @@ class MessageRouter:
                     if _wanted_kind(message) == kind:
                         self.end_badly(target, message, error)
         return bool(suspects)
-
-    def _refuse_cut_off(self, target: str) -> None:
-        if self._context.cut_off():
-            raise Partitioned(
-                f"agent {target!r}: this host cannot reach a majority or the agent's host"
-            )
 
     async def _flush(self, target: str, hold: HeldMessages) -> bool:
         """Wait until the messages on old routes have arrived or been returned.
@@ -579,9 +573,6 @@ class MessageRouter:
                 self.end_badly(target, message, error)
         self._tasks.cancel()
         self._flushes.stop()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -18,6 +18,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.hosts.agents.model.classes import CodeNeed
 from quorate.hosts.agents.model.message import MIN_VERSION, NO_CODE, STRANDED, Message
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.placement.occupancy import demand_of
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ def _need_of(message: Message) -> CodeNeed:
 
 
 @dataclass(eq=False, repr=False)
-class CodeSearch:
+class CodeSearch(TaskOwner):
     """Parks the messages that one host lacks the code for, and moves their agents."""
 
     context: AgentContext
@@ -180,9 +181,3 @@ class CodeSearch:
         reply(answer)
 
     # --- shutdown ---------------------------------------------------------------------------------
-
-    def stop(self) -> None:
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()

@@ -21,6 +21,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.machine.records import AgentRecord
 from quorate.core.system.tasks import start_task
 from quorate.hosts.agents.model.departure import Phase
+from quorate.hosts.agents.model.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.messaging.parts import AgentParts
@@ -44,7 +45,7 @@ class Move(Protocol):
 
 
 @dataclass(eq=False, repr=False)
-class Drain:
+class Drain(TaskOwner):
     """Drains one host."""
 
     context: AgentContext
@@ -86,9 +87,6 @@ class Drain:
     def stop(self) -> None:
         self.leaves_dormant = False
         self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
 
     async def run(self, until: float, *, is_leaving: bool = False) -> int:
         """Publish the drain and move all agents away. Returns their number. Raises `Timeout`."""

@@ -37,6 +37,7 @@ from quorate.core.errors import (
 from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.structures.dicts import totals
+from quorate.core.system.tasks import retrieve_error
 from quorate.hosts.agents.directory.directory import Location
 from quorate.hosts.agents.migration.quiesce import (
     STREAMS_SHARE,
@@ -49,6 +50,7 @@ from quorate.hosts.agents.migration.target import COVER, FORGET, PREPARE
 from quorate.hosts.agents.model.classes import CHOICES
 from quorate.hosts.agents.model.lifecycle import BINDING, NO_MOVE, LifecycleEvent, Status
 from quorate.hosts.agents.model.start_spec import spec_of
+from quorate.hosts.agents.model.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.core.machine.records import AgentRecord
@@ -69,7 +71,7 @@ COMING_S: Final = 2.0
 
 
 @dataclass(eq=False, repr=False)
-class MigrationSource:
+class MigrationSource(TaskOwner):
     """Moves agents away from one host.
 
     `check_hosts()` reloads the host rows. `on_left(name, epoch, next_epoch)` keeps the agent's
@@ -91,11 +93,10 @@ class MigrationSource:
         self._now = self.context.group.clock.monotonic
         self._moving: dict[str, str] = {}
         """Name -> target host, for agents that are paused for a move."""
-        self._tasks = TaskSet(self.context.group.own_loop, "move")
+        self._tasks = TaskSet(self._group.own_loop, "move")
         self.on_step: Callable[[str, str], None] = lambda name, step: None
         self._counts = dict.fromkeys(("moved", "stayed"), 0)
-        self._stopped = False
-        self.context.group.requests.handle(MOVE, self._on_move)
+        self._group.requests.handle(MOVE, self._on_move)
 
     def is_moving(self, name: str) -> bool:
         """Return whether the agent is paused here for a move."""
@@ -175,7 +176,7 @@ class MigrationSource:
     def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = self._tasks.spawn(work)
         # Retrieve the error, because the caller may have stopped waiting.
-        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        task.add_done_callback(retrieve_error)
         return task
 
     def _on_move(self, peer: str, args: list[Any], reply: Reply) -> None:
@@ -398,13 +399,6 @@ class MigrationSource:
         self.inbox.hand_on(former, record, waiting)
 
     # --- shutdown ---------------------------------------------------------------------------------
-
-    def stop(self) -> None:
-        self._stopped = True
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {

@@ -17,6 +17,7 @@ from quorate.core.group.rpc import Reply, answer
 from quorate.core.group.task_set import TaskSet
 from quorate.core.values import codec
 from quorate.hosts.agents.messaging.route_flushes import FLUSH_TIMEOUT_S
+from quorate.hosts.agents.model.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     from quorate.hosts.agents.activation.activation import Activation
@@ -43,7 +44,7 @@ class _Arrival:
 
 
 @dataclass(eq=False, repr=False)
-class MigrationTarget:
+class MigrationTarget(TaskOwner):
     """Receives moving agents."""
 
     context: AgentContext
@@ -155,12 +156,6 @@ class MigrationTarget:
         name, life = args
         self.parts.activations.forget(str(name), int(life))
         reply(True)
-
-    def stop(self) -> None:
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return {"received_total": self.received}

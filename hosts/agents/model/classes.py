@@ -7,7 +7,6 @@ and never for external callers unless `register_any` allows it.
 
 from __future__ import annotations
 
-import difflib
 import inspect
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -16,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from quorate.core.calls.retry import Retry
 from quorate.core.errors import UnknownClass, UsageError
+from quorate.core.structures.suggestions import did_you_mean
 from quorate.core.system.class_loader import load_class
 from quorate.core.values.typed.type_hints import call_signature
 from quorate.hosts.agents.model.blocking import BLOCKING, PoolOptions
@@ -161,8 +161,7 @@ class AgentClass:
         found = self.methods.get(name)
         if found is None:
             names = self.current_methods()
-            near = difflib.get_close_matches(name, names, n=1, cutoff=0.6)
-            hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(names)}"
+            hint = did_you_mean(name, names, f"it has {', '.join(names)}")
             raise UsageError(f"agents of class {self.kind!r} have no method {name!r}; {hint}")
         return found
 

@@ -7,14 +7,12 @@ persistent error is logged once.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.core.errors import QuorateError
 from quorate.core.group.task_set import TaskSet
 from quorate.core.telemetry.error_logging import FAILING_ITEMS_MAX
 from quorate.hosts.agents.model.context import AgentContext
-
-T = TypeVar("T")
 
 
 class LeaderTask:
@@ -59,7 +57,7 @@ class LeaderTask:
         self._empty_at = -1 if has_rows else machine.revision
         return has_rows or had_rows
 
-    async def _attempt(self, what: str, work: Awaitable[T]) -> T | None:
+    async def _attempt[T](self, what: str, work: Awaitable[T]) -> T | None:
         """Await `work`, and return None if it fails. `what` is a noun phrase for the log."""
         try:
             done = await work

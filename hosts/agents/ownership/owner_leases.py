@@ -25,6 +25,7 @@ from quorate.core.machine.machine import Machine
 from quorate.core.structures.dicts import drop_oldest
 from quorate.core.system.tasks import retrieve_error, shield
 from quorate.core.values import codec
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.ownership import stop_reasons
 from quorate.hosts.agents.ownership.owner_links import lose_agent, run_link
 
@@ -50,7 +51,7 @@ class _Holding:
         self.links: dict[str, asyncio.Task[None]] = {}
 
 
-class OwnerLeases:
+class OwnerLeases(TaskOwner):
     """The owner leases of one host or client."""
 
     def __init__(self, group: GroupTransport, host_id: str, ttl_s: float = OWNER_LEASE_S) -> None:
@@ -63,7 +64,6 @@ class OwnerLeases:
         """Lease -> the description of its owner, if this host has seen it."""
         self._tasks = TaskSet(self._group.own_loop, "owner lease")
         self._sessions = 0
-        self._stopped = False
 
     # --- one owner --------------------------------------------------------------------------------
 
@@ -188,11 +188,6 @@ class OwnerLeases:
         self._held.clear()
         work = [lease.revoke(timeout=timeout_s) for lease in leases if not lease.lost]
         await asyncio.gather(*work, return_exceptions=True)  # failed ones expire
-
-    def stop(self) -> None:
-        """Stop granting and renewing leases. Safe to call twice."""
-        self._stopped = True
-        self._tasks.cancel()
 
     async def wait_stopped(self) -> None:
         await self._tasks.wait()

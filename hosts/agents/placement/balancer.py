@@ -23,6 +23,7 @@ from quorate.core.machine.write_batch import OPEN_RUNS
 from quorate.core.structures.dicts import totals
 from quorate.core.system.clock import NO_TIMER
 from quorate.core.values import codec
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.counts import Counts
 from quorate.hosts.agents.placement.occupancy import demand_of
@@ -64,7 +65,7 @@ MoveAgent = Callable[[str, str], Awaitable[Any]]
 
 
 @dataclass(eq=False, repr=False)
-class Balancer:
+class Balancer(TaskOwner):
     """Schedules and executes rebalancing moves."""
 
     group: Group
@@ -111,9 +112,6 @@ class Balancer:
     def stop(self) -> None:
         self._timer.cancel()
         self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
 
     # --- scheduling -------------------------------------------------------------------------------
 

@@ -43,6 +43,7 @@ from quorate.hosts.agents.model.context import AgentContext
 from quorate.hosts.agents.model.crashes import has_survived
 from quorate.hosts.agents.model.failed_starts import is_lost_start
 from quorate.hosts.agents.model.start_spec import spec_of
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.placement.candidates import Candidates
 from quorate.hosts.agents.placement.occupancy import demand_of
 from quorate.hosts.agents.placement.requirements import Requirements
@@ -78,7 +79,7 @@ class _Backlog:
 
 
 @dataclass(eq=False, repr=False)
-class FailoverPlacer:
+class FailoverPlacer(TaskOwner):
     """The leader's placer."""
 
     context: AgentContext
@@ -102,7 +103,6 @@ class FailoverPlacer:
         self.backlogs: dict[int, _Backlog] = {}
         """By ended lease."""
         self._queue_after = ""
-        self._stopped = False
         self._hopeless: set[tuple[Any, ...]] = set()
         self._deadline = float("inf")
         """The earliest deadline of a waiting start, in seconds of cluster time."""
@@ -446,12 +446,8 @@ class FailoverPlacer:
         return not self.waiting and not self._tasks
 
     def stop(self) -> None:
-        self._stopped = True
         self._again.cancel()
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
+        super().stop()
 
     def statistics(self) -> dict[str, Any]:
         return {

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 import psutil
 
@@ -146,7 +146,7 @@ class LoadMeter:
             )
         if peer not in self.context.members():
             return
-        cpu, memory, lag_ms, memory_mb, process_mb, cores = (int(value or 0) for value in values)
+        cpu, memory, lag_ms, memory_mb, process_mb, cores = cast("list[int]", values)
         load = Load(min(1.0, cpu / 1000), min(1.0, memory / 1000), lag_ms / 1000)
         self._reports[peer] = Report(load, memory_mb, process_mb, cores, self._now())
         self._counts["heard"] += 1
@@ -177,7 +177,7 @@ class LoadMeter:
     def statistics(self) -> dict[str, Any]:
         own = self._reports.get(self.context.host_id)
         now = self._now()
-        known = sum(1 for report in self._reports.values() if now - report.at_s < STALE_S)
+        known = sum(now - report.at_s < STALE_S for report in self._reports.values())
         return {
             "cpu_ratio": 0.0 if own is None else round(own.load.cpu, 3),
             "memory_ratio": 0.0 if own is None else round(own.load.memory, 3),

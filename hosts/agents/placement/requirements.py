@@ -7,12 +7,12 @@ as plain values in the agent's spec, and fields from newer releases are ignored.
 
 from __future__ import annotations
 
-import difflib
 import math
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
 from quorate.core.errors import LimitExceeded, UsageError
+from quorate.core.structures.suggestions import did_you_mean
 
 HINTS: Final = ("host", "near", "avoid", "spread")
 SLOTS: Final = "slots"
@@ -65,14 +65,8 @@ class Requirements(NamedTuple):
             for name in HINTS
             if (value := getattr(self, name))
         }
-        for name, value in (
-            ("resources", dict(self.resources)),
-            ("needs", dict(self.needs)),
-            ("hints", hints),
-        ):
-            if value:
-                plain[name] = value
-        return plain
+        optional = {"resources": dict(self.resources), "needs": dict(self.needs), "hints": hints}
+        return plain | {name: value for name, value in optional.items() if value}
 
     @classmethod
     def from_plain(cls, plain: Any) -> Requirements:
@@ -119,7 +113,8 @@ def demand(
     wishes = _map("hints", hints)
     for name in wishes:
         if name not in HINTS:
-            raise UsageError(f"hints= has no {name!r}; {_suggest_hint(str(name))}")
+            hint = did_you_mean(str(name), HINTS, f"valid names are {', '.join(HINTS)}")
+            raise UsageError(f"hints= has no {name!r}; {hint}")
     return Requirements(
         kind,
         version,
@@ -141,11 +136,6 @@ def _map(what: str, value: object) -> dict[Any, Any]:
     if not isinstance(value, Mapping):
         raise UsageError(f"{what}= must be a map, not {type(value).__name__}")
     return dict(cast("Mapping[Any, Any]", value))
-
-
-def _suggest_hint(name: str) -> str:
-    near = difflib.get_close_matches(name, HINTS, n=1, cutoff=0.6)
-    return f"did you mean {near[0]!r}?" if near else f"valid names are {', '.join(HINTS)}"
 
 
 def _resources(given: dict[Any, Any], memory_mb: float | None) -> Pairs:

@@ -27,6 +27,7 @@ from quorate.hosts.agents.activation.failed_turns import counts
 from quorate.hosts.agents.model.crashes import key_of
 from quorate.hosts.agents.model.durable_message import WHY_CHARS_MAX
 from quorate.hosts.agents.model.message import Message
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.model.turn import Turn, current_turn
 from quorate.hosts.agents.reminders import failure_counts
 from quorate.hosts.agents.reminders.due_queue import Delivery, DueQueue, Key
@@ -55,7 +56,7 @@ class _Attempt:
     """Set when the work starts."""
 
 
-class Deliveries:
+class Deliveries(TaskOwner):
     """One per host and kind of work. A subclass defines what the group stores (`_standing` and
     `_due`), the turn (`_run`), and the retry policy (`_retry_of`)."""
 
@@ -73,7 +74,6 @@ class Deliveries:
         self._queue = FairQueue()
         self._timer = NO_TIMER
         self._soon = False
-        self._stopped = False
         self._tasks = TaskSet(context.group.own_loop, "delivery")
         self._counts = dict.fromkeys(("done", "failed", "put_off", "told"), 0)
 
@@ -426,12 +426,8 @@ class Deliveries:
 
     def stop(self) -> None:
         """Stop starting deliveries. Safe to call twice."""
-        self._stopped = True
         self._timer.cancel()
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
+        super().stop()
 
     def statistics(self) -> dict[str, Any]:
         return {

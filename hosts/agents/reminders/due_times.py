@@ -13,7 +13,7 @@ from quorate.core.errors import LimitExceeded, UsageError
 from quorate.core.machine.limits import REMINDER_BYTES_MAX, REMINDER_ID_BYTES_MAX
 from quorate.core.machine.records import Reminder
 from quorate.core.values.codec import without_details
-from quorate.core.values.value_checks import zero_if_passed
+from quorate.core.values.value_checks import check_text, zero_if_passed
 from quorate.hosts.agents.model.envelope import encode_within
 
 EVERY_MIN_S: Final = 0.1
@@ -75,10 +75,7 @@ def check_id(id_: object) -> str:
     """Return the ID if it is valid for a reminder. Raises `UsageError`, `LimitExceeded`."""
     if type(id_) is not str or not id_:
         raise UsageError(f"a reminder's id must be a non-empty string, not {id_!r:.60}")
-    try:
-        size_bytes = len(id_.encode())
-    except UnicodeEncodeError as error:
-        raise UsageError(f"the id {id_[:40]!r} is not valid Unicode") from error
+    size_bytes = len(check_text(id_, "a reminder's id").encode())
     if size_bytes > REMINDER_ID_BYTES_MAX:
         raise LimitExceeded(
             f"the id {id_[:40]!r}... has {size_bytes} bytes; the limit is {REMINDER_ID_BYTES_MAX}"

@@ -12,6 +12,7 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from quorate.core.calls.retry import Retry
+from quorate.core.coordination.key_pages import key_pages
 from quorate.core.machine import commands
 from quorate.core.machine.records import AgentRecord, KvRecord, Reminder
 from quorate.core.machine.timestamped_records import read_stamped
@@ -120,8 +121,7 @@ def _counts(group: Group, row: Row | None) -> bool:
 
 async def forget_old(group: Group) -> None:
     """Delete obsolete rows in one pass, and then pause. Failures are left to the next pass."""
-    start = ""
-    while page := group.machine.kv_range(start=start, ns=NAMESPACE, limit=PAGE_ROWS):
+    async for page in key_pages(group.machine, NAMESPACE, "", PAGE_ROWS, PAUSE_S):
         if old := [one for one in page if not _counts(group, _read(one))]:
             command = commands.txn(
                 [commands.compare(one.key, "mod", "=", one.mod_revision, NAMESPACE) for one in old],
@@ -129,6 +129,4 @@ async def forget_old(group: Group) -> None:
             )
             with group.error_log.attempt("the cleanup after finished reminders"):
                 await group.propose(command, 160 * len(old), CALL_S)
-        start = page[-1].key + "\0"
-        await asyncio.sleep(PAUSE_S)
     await asyncio.sleep(REST_S)

@@ -22,6 +22,7 @@ from quorate.core.group.rpc import Reply
 from quorate.core.group.task_set import TaskSet
 from quorate.core.machine import commands
 from quorate.core.structures.dicts import totals
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.agents.state.deduplication import IsUnfinished, forget_old
 from quorate.hosts.agents.state.host_resources import SharedState
 from quorate.hosts.agents.state.keys import NAMESPACE, STORE, incarnation_of
@@ -44,7 +45,7 @@ PAUSE_MAX_S: Final = 5.0
 CALL_S: Final = 5.0
 
 
-class Cleanup:
+class Cleanup(TaskOwner):
     """One host's queue of scopes to delete."""
 
     def __init__(self, shared: SharedState, context: AgentContext) -> None:
@@ -52,7 +53,6 @@ class Cleanup:
         self._context = context
         self._waiting: dict[str, None] = {}
         self._tasks = TaskSet(context.group.own_loop, "agent state cleanup")
-        self._stopped = False
         self.idle = asyncio.Event()
         """Set while nothing is to be cleaned."""
         self.idle.set()
@@ -164,14 +164,6 @@ class Cleanup:
 
     # --- shutdown ---------------------------------------------------------------------------------
 
-    def stop(self) -> None:
-        """Cancel all deletions. Safe to call twice."""
-        self._stopped = True
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
-
     def statistics(self) -> dict[str, object]:
         return {
             "waiting": len(self._waiting),
@@ -198,7 +190,7 @@ PAUSE_S: Final = 0.01
 _AFTER_SLASH: Final = "0"
 
 
-class StateSweeper:
+class StateSweeper(TaskOwner):
     """One host's sweeper. `on_beat(now)` starts due sweeps, and `found(scope)` reports garbage."""
 
     def __init__(
@@ -283,12 +275,6 @@ class StateSweeper:
                     if state is not None and not state.is_dead:
                         dead.add(scope)
             await asyncio.sleep(PAUSE_S)
-
-    def stop(self) -> None:
-        self._tasks.cancel()
-
-    async def wait_stopped(self) -> None:
-        await self._tasks.wait()
 
     def statistics(self) -> dict[str, object]:
         return totals(self._counts)

@@ -10,7 +10,6 @@ and so may still arrive. The release follows the path of the call, and deletes t
 
 from __future__ import annotations
 
-import asyncio
 import heapq
 from collections.abc import Callable, Collection
 from functools import lru_cache
@@ -18,6 +17,7 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from quorate.consistency.store.rpc import RELEASE
+from quorate.core.coordination.key_pages import key_pages
 from quorate.core.errors import LimitExceeded, NoQuorum, Overloaded, UsageError
 from quorate.core.group import fingerprints
 from quorate.core.group.namespaces import RECEIPTS
@@ -262,11 +262,8 @@ async def forget_old(group: Group, now_ms: int, revision: int, is_unfinished: Is
 
     forgotten = 0
     for namespace, is_old in ((NAMESPACE, is_old_result), (RECEIPTS, is_old_receipt)):
-        start = ""
-        while page := group.machine.kv_range(start=start, ns=namespace, limit=PAGE_ROWS):
+        async for page in key_pages(group.machine, namespace, "", PAGE_ROWS, PAUSE_S):
             if deletes := [commands.delete(row.key, namespace) for row in page if is_old(row)]:
                 await group.propose(commands.txn([], deletes), 64 * len(deletes), CALL_S)
                 forgotten += len(deletes)
-            start = page[-1].key + "\0"
-            await asyncio.sleep(PAUSE_S)
     return forgotten

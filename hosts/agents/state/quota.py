@@ -11,6 +11,7 @@ import asyncio
 from typing import Final, NamedTuple
 
 from quorate.consistency.replica.states import KeyState, RegisterState
+from quorate.core.coordination.key_pages import key_pages
 from quorate.core.errors import LimitExceeded
 from quorate.core.machine.large_values import size_of
 from quorate.core.machine.timestamped_records import read_stamped
@@ -130,9 +131,8 @@ async def _count_strong(progress: Progress) -> int:
     machine, prefix = progress.plane.group.machine, progress.keys.prefix
     if not progress.plane.strong.has_any(progress.keyspace.name):
         return 0
-    total, start = 0, prefix
-    while True:
-        page = machine.kv_range(prefix=prefix, start=start, ns=NAMESPACE, limit=PAGE_KEYS)
+    total = 0
+    async for page in key_pages(machine, NAMESPACE, prefix, PAGE_KEYS):
         for row in page:
             value = read_stamped(row.value)[1]
             if value is None or row.key.startswith(progress.keys.redo):
@@ -141,7 +141,4 @@ async def _count_strong(progress: Progress) -> int:
                 free_later(progress, row.key)
             elif not is_deleted(progress, row.key):
                 total += len(row.key) - len(prefix) + size_of(value)
-        if len(page) < PAGE_KEYS:
-            return total
-        start = page[-1].key + "\0"
-        await asyncio.sleep(0)
+    return total

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Literal, Protocol, TypeVar, Unpack
+from typing import Any, Literal, Protocol, Unpack
 
 from quorate.core.calls.public_api import PublicApi
 from quorate.core.calls.retry import OutcomeTracker, Retry
@@ -46,14 +46,13 @@ CHANGE_TIMEOUT_S = 10.0
 ANNOUNCE_TIMEOUT_S = 2.0
 CHECK_S = 1.0
 
-T = TypeVar("T")
 Role = Literal["voter", "learner"]
 
 
 class WaitUntil(Protocol):
     """See `Host._wait_until`."""
 
-    async def __call__(self, look: Callable[[], T | None], timeout_s: float, what: str) -> T: ...
+    async def __call__[T](self, look: Callable[[], T | None], timeout_s: float, what: str) -> T: ...
 
 
 class Members(PublicApi):
@@ -300,7 +299,7 @@ class Members(PublicApi):
         wanted = Change("readdress", host_id, address)
         await self._again(lambda left_s: self._change(wanted, left_s), change)
 
-    async def _again(self, attempt: Callable[[float], Awaitable[T]], change: WriteKeywords) -> T:
+    async def _again[T](self, attempt: Callable[[float], Awaitable[T]], change: WriteKeywords) -> T:
         if change.get("timeout") is None:
             change["timeout"] = CHANGE_TIMEOUT_S
         return await self._group.once.again(attempt, **change)
@@ -449,7 +448,7 @@ class Members(PublicApi):
                 raise Unavailable(what, outcome="applied")
             await asyncio.sleep(POLL_S)
 
-    async def _seen(self, check: Callable[[], T | None], timeout_s: float, what: str) -> T:
+    async def _seen[T](self, check: Callable[[], T | None], timeout_s: float, what: str) -> T:
         """Wait until a completed change is visible here. A timeout has the outcome "applied"."""
         try:
             return await self._wait_until(check, timeout_s, what)

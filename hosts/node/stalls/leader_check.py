@@ -23,6 +23,7 @@ from quorate.core.group.task_set import TaskSet
 from quorate.core.raft.driver import RaftDriver
 from quorate.core.system.tasks import answers_of
 from quorate.core.wire.limits import SOCKET_BYTES
+from quorate.hosts.agents.model.task_owner import TaskOwner
 from quorate.hosts.node.stalls.pings import SLOWER_RATIO, majority_round_trip, round_trips
 
 CHECK_INTERVAL_S: Final = 0.2
@@ -58,7 +59,7 @@ class SurveyAnswer(NamedTuple):
 
 
 @dataclass(eq=False, repr=False)
-class LeaderCheck:
+class LeaderCheck(TaskOwner):
     """Compares the leader with the other voters, and answers their surveys.
 
     Args:
@@ -91,10 +92,6 @@ class LeaderCheck:
     def start(self) -> None:
         """Begin the periodic check."""
         self._tasks.spawn(self._watch())
-
-    def stop(self) -> None:
-        """Cancel all checks. Safe to call twice."""
-        self._tasks.cancel()
 
     async def _watch(self) -> None:
         node = self._node
