@@ -32,7 +32,7 @@ class Member:
 
     state: str = "starting"
     """One of "starting", "up" and "killed"."""
-    status: dict[str, Any] = field(default_factory=dict[str, Any])
+    status: dict[str, Any] = field(default_factory=dict)
     acks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=100))
     """(time, acknowledged writes) from the most recent reports."""
 

@@ -53,7 +53,7 @@ class Verdict:
     wrong: int = 0
     """Keys that hold another write's value."""
     checked: int = 0
-    examples: list[str] = field(default_factory=list[str])
+    examples: list[str] = field(default_factory=list)
 
     @property
     def held(self) -> bool:
@@ -68,10 +68,8 @@ class Verdict:
 class Copy:
     """One host's data: writer -> n -> (version, id), and counter -> (version, attempt)."""
 
-    writes: dict[str, dict[int, tuple[int, str]]] = field(
-        default_factory=dict[str, dict[int, tuple[int, str]]]
-    )
-    counters: dict[str, tuple[int, int]] = field(default_factory=dict[str, tuple[int, int]])
+    writes: dict[str, dict[int, tuple[int, str]]] = field(default_factory=dict)
+    counters: dict[str, tuple[int, int]] = field(default_factory=dict)
 
     def add(self, writer: str, items: Iterable[Any]) -> None:
         held = self.writes.setdefault(writer, {})

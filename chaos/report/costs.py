@@ -31,7 +31,7 @@ class Cost:
     """One measure of one level."""
 
     examined: int = 0
-    times: list[float] = field(default_factory=list[float])
+    times: list[float] = field(default_factory=list)
     """When each call that counts began."""
     is_partial: bool = False
     """Whether a conflict feed was full or could not be read, so that more calls may count."""

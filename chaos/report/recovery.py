@@ -32,12 +32,12 @@ class SideCalls:
     level: str
     number: int
     """The number of the first of these faults."""
-    occasions: set[int] = field(default_factory=set[int])
+    occasions: set[int] = field(default_factory=set)
     """The oldest active fault at each call, by its number."""
     made: int = 0
     during: int = 0
     """The number of calls acknowledged before the fault ended."""
-    took: list[float] = field(default_factory=list[float])
+    took: list[float] = field(default_factory=list)
     """The latency of each acknowledged call, in seconds."""
 
     @property

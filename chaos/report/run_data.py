@@ -71,14 +71,14 @@ class RunData:
     """All the data of a report."""
 
     name: str
-    run: dict[str, Any] = field(default_factory=dict[str, Any])
-    calls: list[Call] = field(default_factory=list[Call])
+    run: dict[str, Any] = field(default_factory=dict)
+    calls: list[Call] = field(default_factory=list)
     """Sorted by start time."""
-    faults: list[Fault] = field(default_factory=list[Fault])
+    faults: list[Fault] = field(default_factory=list)
     history: History = field(default_factory=History)
     zero_s: float = 0.0
     """The monotonic time that the report calls 0."""
-    notes: list[str] = field(default_factory=list[str])
+    notes: list[str] = field(default_factory=list)
 
     @cached_property
     def end_s(self) -> float:

@@ -170,9 +170,9 @@ class Network:
     # Looked up at each call, so that an injected bug can replace the class.
     make_lanes: Callable[[WireLimits], SendQueues] = lambda limits: SendQueues(limits)
     on_malformed: Callable[[str, str, str], object] = lambda source, target, text: None
-    hosts: dict[str, Host] = field(default_factory=dict[str, Host])
-    links: dict[tuple[str, str], Link] = field(default_factory=dict[tuple[str, str], Link])
-    _paused_at: dict[str, float] = field(default_factory=dict[str, float], init=False)
+    hosts: dict[str, Host] = field(default_factory=dict)
+    links: dict[tuple[str, str], Link] = field(default_factory=dict)
+    _paused_at: dict[str, float] = field(default_factory=dict, init=False)
 
     @property
     def limits(self) -> WireLimits:

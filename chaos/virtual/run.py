@@ -51,13 +51,13 @@ class Report:
     virtual_s: float
     events: int
     heal_s: float
-    counts: dict[str, int] = field(default_factory=dict[str, int])
-    troubles: dict[str, int] = field(default_factory=dict[str, int])
+    counts: dict[str, int] = field(default_factory=dict)
+    troubles: dict[str, int] = field(default_factory=dict)
     """The number of injected faults of each kind."""
-    story: list[str] = field(default_factory=list[str])
+    story: list[str] = field(default_factory=list)
     """The last notable lines of the transcript. Empty if the run held."""
     configuration: str = ""
-    coverage: dict[str, int] = field(default_factory=dict[str, int])
+    coverage: dict[str, int] = field(default_factory=dict)
     """How often each rare situation was reached."""
 
 

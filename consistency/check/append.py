@@ -47,8 +47,8 @@ class Txn:
     """A parsed transaction."""
 
     op: Operation
-    appends: dict[Any, list[Element]] = field(default_factory=dict[Any, list[Element]])
-    reads: list[Read] = field(default_factory=list[Read])
+    appends: dict[Any, list[Element]] = field(default_factory=dict)
+    reads: list[Read] = field(default_factory=list)
 
     def touched(self) -> set[Any]:
         return {*self.appends, *(read.key for read in self.reads)}

@@ -46,10 +46,10 @@ class KeyHistory:
     """The updates and reads of one key."""
 
     key: Key
-    updates: list[Operation] = field(default_factory=list[Operation])
-    reads: list[Operation] = field(default_factory=list[Operation])
-    finals: list[Operation] = field(default_factory=list[Operation])
-    digests: list[Operation] = field(default_factory=list[Operation])
+    updates: list[Operation] = field(default_factory=list)
+    reads: list[Operation] = field(default_factory=list)
+    finals: list[Operation] = field(default_factory=list)
+    digests: list[Operation] = field(default_factory=list)
 
     def drop_early(self) -> bool:
         """Drop final reads that began before the last update ended. Return whether any did."""

@@ -99,9 +99,9 @@ class Operation:
 class History:
     """Operations in the order of their invocations."""
 
-    operations: list[Operation] = field(default_factory=list[Operation])
+    operations: list[Operation] = field(default_factory=list)
     unit: Unit = "s"
-    notes: list[str] = field(default_factory=list[str])
+    notes: list[str] = field(default_factory=list)
     """Remarks for the verdict, such as that the last line was truncated."""
 
     def seconds(self, time: Time) -> float:

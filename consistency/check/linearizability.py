@@ -32,9 +32,9 @@ class _CheckResult:
 
     steps_left: int
     evaluated: int = 0
-    anomalies: list[Anomaly] = field(default_factory=list[Anomaly])
+    anomalies: list[Anomaly] = field(default_factory=list)
     example: list[Operation] | None = None
-    doubts: list[str] = field(default_factory=list[str])
+    doubts: list[str] = field(default_factory=list)
     proved: int = 0
 
 

@@ -66,18 +66,16 @@ class SessionObligation(NamedTuple):
 class Session:
     """What a session must see from now on."""
 
-    obligations: list[Obligation] = field(default_factory=list[Obligation])
+    obligations: list[Obligation] = field(default_factory=list)
     """Own and inherited obligations, in order. The session's next write depends on them."""
-    known: set[int] = field(default_factory=set[int])
+    known: set[int] = field(default_factory=set)
     """Ids of the causes among them."""
-    owed: dict[Key, list[SessionObligation]] = field(
-        default_factory=dict[Key, list[SessionObligation]]
-    )
-    floor: dict[Key, dict[Actor, int]] = field(default_factory=dict[Key, dict[Actor, int]])
+    owed: dict[Key, list[SessionObligation]] = field(default_factory=dict)
+    floor: dict[Key, dict[Actor, int]] = field(default_factory=dict)
     """The join of the obligations on each key. A read that covers it meets all of them."""
-    taken: dict[str, int] = field(default_factory=dict[str, int])
+    taken: dict[str, int] = field(default_factory=dict)
     """For each other session, the number of its obligations that were inherited."""
-    met: dict[tuple[Key, Actor], int] = field(default_factory=dict[tuple[Key, Actor], int])
+    met: dict[tuple[Key, Actor], int] = field(default_factory=dict)
     """For each key and actor, the number of writes that were processed."""
 
     def owe(self, owed: SessionObligation) -> None:

@@ -27,13 +27,13 @@ from quorate.consistency.check.version_vectors import VersionVectors, is_read, i
 class _Acknowledged:
     """The acknowledged writes of one actor on one key, by seq."""
 
-    seqs: list[int] = field(default_factory=list[int])
-    writes: list[Operation] = field(default_factory=list[Operation])
-    end_s: list[float] = field(default_factory=list[float])
+    seqs: list[int] = field(default_factory=list)
+    writes: list[Operation] = field(default_factory=list)
+    end_s: list[float] = field(default_factory=list)
     """The acknowledgement time of each of `writes`."""
-    ends_s: list[float] = field(default_factory=list[float])
+    ends_s: list[float] = field(default_factory=list)
     """The same, sorted."""
-    highest: list[int] = field(default_factory=list[int])
+    highest: list[int] = field(default_factory=list)
     """`highest[n]` is the index in `writes` of the highest seq among the first n + 1
     acknowledged.
     """

@@ -47,12 +47,12 @@ class Verdict:
     model: str
     operations: int
     """The number of operations that were checked."""
-    anomalies: list[Anomaly] = field(default_factory=list[Anomaly])
+    anomalies: list[Anomaly] = field(default_factory=list)
     counterexample: History | None = None
     """A small history that violates the same model, if the verdict is `broken`."""
     steps: int = 0
     """The number of search steps, or 0 if there was no search."""
-    notes: list[str] = field(default_factory=list[str])
+    notes: list[str] = field(default_factory=list)
 
     @property
     def exit_code(self) -> int:

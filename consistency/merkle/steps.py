@@ -47,7 +47,7 @@ class Round:
     """A larger state is transferred in parts of about this size."""
     actors: tuple[int, ...] = ()
     applied: dict[int, int] | None = None
-    others: dict[str, int] = field(default_factory=dict[str, int])
+    others: dict[str, int] = field(default_factory=dict)
     keys_sent: int = 0
     keys_received: int = 0
     keys_changed: int = 0

@@ -25,9 +25,9 @@ class Member:
 
     fresh_at: float = float("-inf")
     """This host has every update that the member had accepted by this time."""
-    heads: Vector = field(default_factory=dict[int, int])
+    heads: Vector = field(default_factory=dict)
     heads_at: float = float("-inf")
-    waiting: deque[tuple[float, Vector]] = field(default_factory=deque[tuple[float, Vector]])
+    waiting: deque[tuple[float, Vector]] = field(default_factory=deque)
 
 
 class Freshness:

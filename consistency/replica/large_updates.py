@@ -22,7 +22,7 @@ from quorate.core.values.codec import Malformed
 @dataclass(slots=True)
 class _PartialUpdate:
     upto: int
-    bodies: list[bytes] = field(default_factory=list[bytes])
+    bodies: list[bytes] = field(default_factory=list)
     size_bytes: int = 0
 
 
@@ -81,7 +81,7 @@ Entries = list[list[Any]]
 class _PartialState:
     at: float
     size_bytes: int = 0
-    entries: Entries = field(default_factory=list[list[Any]])
+    entries: Entries = field(default_factory=list)
 
 
 class StateAssembler:

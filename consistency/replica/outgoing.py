@@ -44,18 +44,16 @@ class Peer:
     host: str
     greeted: bool = False
     """Whether the peer has sent `hello` over the current link."""
-    acked: Vector = field(default_factory=dict[int, int])
+    acked: Vector = field(default_factory=dict)
     """For each local actor, the last sequence number on the peer's disk."""
-    parts: Vector = field(default_factory=dict[int, int])
+    parts: Vector = field(default_factory=dict)
     """For each local actor, the last part of a large update that the peer has buffered."""
     sent: int = 0
     """Log position up to which everything was pushed over this link."""
     needed: int = 0
     """Log position up to which records are pushed without regard to the limit on notices."""
     hurried_until: float = 0.0
-    unacked: deque[tuple[int, int, int, int]] = field(
-        default_factory=deque[tuple[int, int, int, int]]
-    )
+    unacked: deque[tuple[int, int, int, int]] = field(default_factory=deque)
     """(position, actor, upto, bytes) pushed and not acknowledged."""
     unacked_bytes: int = 0
     received_bytes: int = 0

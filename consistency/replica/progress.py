@@ -36,15 +36,15 @@ class Report:
 class ReplicationProgress:
     """The replication progress of one host. `actors` maps every known actor to its host."""
 
-    seen: Vector = field(default_factory=dict[int, int])
-    applied: Vector = field(default_factory=dict[int, int])
-    actors: dict[int, str] = field(default_factory=dict[int, str])
-    reports: dict[str, Report] = field(default_factory=dict[str, Report])
+    seen: Vector = field(default_factory=dict)
+    applied: Vector = field(default_factory=dict)
+    actors: dict[int, str] = field(default_factory=dict)
+    reports: dict[str, Report] = field(default_factory=dict)
     newest_epoch: int = 0
     """The newest ring that any peer has reported."""
-    waiting: list[tuple[int, int, int]] = field(default_factory=list[tuple[int, int, int]])
+    waiting: list[tuple[int, int, int]] = field(default_factory=list)
     """(commit group, actor, seq): applied once the group is synced."""
-    ahead: Vector = field(default_factory=dict[int, int])
+    ahead: Vector = field(default_factory=dict)
     """The highest sequence numbers that arrived out of order, in key states or in a rescan, or
     that an update depends on."""
     strong_index: Callable[[], int] = int

@@ -80,8 +80,8 @@ class RingContext:
     config: RebalancerConfig
     placement: Placement | None = None
     members: frozenset[str] = frozenset()
-    up: set[str] = field(default_factory=set[str])
-    down_since: dict[str, float] = field(default_factory=dict[str, float])
+    up: set[str] = field(default_factory=set)
+    down_since: dict[str, float] = field(default_factory=dict)
     running: bool = True
     reports: deque[Report] = field(init=False)
     """The last exchanges begun here, oldest first."""

@@ -145,11 +145,9 @@ class RingCoordinator:
     quorum: bool = False
     proposals: int = 0
     why: str = ""
-    _heard: dict[str, float] = field(default_factory=dict[str, float])
-    _reports: dict[str, HostReport] = field(default_factory=dict[str, HostReport])
-    _holders: dict[str, Sequence[Sequence[str]]] = field(
-        default_factory=dict[str, Sequence[Sequence[str]]]
-    )
+    _heard: dict[str, float] = field(default_factory=dict)
+    _reports: dict[str, HostReport] = field(default_factory=dict)
+    _holders: dict[str, Sequence[Sequence[str]]] = field(default_factory=dict)
     _checked_at: float = 0.0
 
     def on_leader(self, leads: bool) -> None:

@@ -30,7 +30,7 @@ class _Check:
     """The owners that have confirmed a stray, and the stray's digest at that time."""
 
     digest: int
-    by: set[str] = field(default_factory=set[str])
+    by: set[str] = field(default_factory=set)
 
 
 class ShardRelease:

@@ -96,7 +96,7 @@ class _Place:
     """The scope of step names: one run of an agent, or one tool call within it."""
 
     name: str
-    counts: Counter[str] = field(default_factory=Counter[str])
+    counts: Counter[str] = field(default_factory=Counter)
     budget: Limit | None = None
     tokens: int = 0
     """The estimated tokens of the next request."""

@@ -78,7 +78,7 @@ class _Layer(WrapperToolset[Any]):
     layers: Layers = field(repr=False)
     delegated: set[str] | None
     """The tools for which a lower layer is responsible; None means all of them."""
-    listed: set[str] = field(default_factory=set[str])
+    listed: set[str] = field(default_factory=set)
 
     @property
     def label(self) -> str:

@@ -37,10 +37,10 @@ class Findings:
     """See `BlockedWork.find`."""
     missing_stages: Sequence[tuple[str, str | int]] = ()
     """See `JobReads.missing_stages`."""
-    backlogs: dict[str, Backlog] = field(default_factory=dict[str, Backlog])
-    unserved: list[dict[str, Any]] = field(default_factory=list[dict[str, Any]])
+    backlogs: dict[str, Backlog] = field(default_factory=dict)
+    unserved: list[dict[str, Any]] = field(default_factory=list)
     """See `QueueActivity.unserved`."""
-    tried: set[tuple[str, str]] = field(default_factory=set[tuple[str, str]])
+    tried: set[tuple[str, str]] = field(default_factory=set)
     """The (asked host, subject host) pairs of the requests made so far."""
 
     @property

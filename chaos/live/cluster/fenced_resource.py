@@ -40,7 +40,7 @@ class Ledger:
     highest: dict[str, int]
     accepted: list[Effect]
     refused: int = 0
-    left: dict[str, list[Any]] = field(default_factory=dict[str, list[Any]])
+    left: dict[str, list[Any]] = field(default_factory=dict)
     """The values that were given and not yet taken, by name."""
 
     def answer(self, asked: dict[str, Any]) -> dict[str, Any]:

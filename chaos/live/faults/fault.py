@@ -55,11 +55,11 @@ class FaultContext:
     cluster: LabCluster
     rng: Random
     sleep: Callable[[float], Awaitable[Any]] = asyncio.sleep
-    taken: set[str] = field(default_factory=set[str])
+    taken: set[str] = field(default_factory=set)
     """Hosts with an active fault. Others are preferred, because two faults on one host mask each
     other.
     """
-    replacing: dict[Fault, str] = field(default_factory=dict["Fault", str])
+    replacing: dict[Fault, str] = field(default_factory=dict)
     """The host that each active membership fault chose last, which the others must leave alone."""
 
     async def inject_fault(self, host: str, which: str, **fields: Any) -> dict[str, Any]:
@@ -108,9 +108,9 @@ class FaultEffect(NamedTuple):
 class FaultTargets:
     """The targets of a fault, as recorded in `faults.jsonl`."""
 
-    hosts: list[str] = field(default_factory=list[str])
-    pairs: list[Pair] = field(default_factory=list[Pair])
-    facts: dict[str, Any] = field(default_factory=dict[str, Any])
+    hosts: list[str] = field(default_factory=list)
+    pairs: list[Pair] = field(default_factory=list)
+    facts: dict[str, Any] = field(default_factory=dict)
 
     def as_event(self) -> dict[str, Any]:
         return {

@@ -98,12 +98,12 @@ class RunResult:
     faults: int
     """The number of faults that began."""
     folder: Path
-    notes: list[str] = field(default_factory=list[str])
+    notes: list[str] = field(default_factory=list)
     """The reasons why the test is invalid or inconclusive, if any."""
     interrupted: bool = False
-    outages: list[Service] = field(default_factory=list[Service])
+    outages: list[Service] = field(default_factory=list)
     """The outages of each consistency level, in seconds since the test began."""
-    expectations: list[dict[str, str]] = field(default_factory=list[dict[str, str]])
+    expectations: list[dict[str, str]] = field(default_factory=list)
     """The `text`, `verdict` and `reason` of each expectation of an experiment."""
     report: Path | None = None
     """The HTML report, if one was written."""

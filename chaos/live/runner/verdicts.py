@@ -27,8 +27,8 @@ class Summary:
 
     word: Word
     verdicts: list[Verdict]
-    notes: list[str] = field(default_factory=list[str])
-    expectations: list[dict[str, str]] = field(default_factory=list[dict[str, str]])
+    notes: list[str] = field(default_factory=list)
+    expectations: list[dict[str, str]] = field(default_factory=list)
 
 
 def ask(evaluate: Checker, history: History) -> list[Verdict]:

@@ -25,7 +25,7 @@ class AgentCall:
     name: str
     called: float
     deadline: float
-    plan: dict[str, Any] = field(default_factory=dict[str, Any])
+    plan: dict[str, Any] = field(default_factory=dict)
     returned: float = INFINITY
     outcome: Outcome = "pending"
     reason: str = ""
@@ -89,19 +89,17 @@ class ActivationStart:
 class Record:
     """All events of one run, in order."""
 
-    calls: dict[int, AgentCall] = field(default_factory=dict[int, AgentCall])
-    own_moves: list[AgentCall] = field(default_factory=list[AgentCall])
+    calls: dict[int, AgentCall] = field(default_factory=dict)
+    own_moves: list[AgentCall] = field(default_factory=list)
     """The moves of drains and of rebalancing, except those that said `not_applied`."""
-    turns: list[TurnRow] = field(default_factory=list[TurnRow])
-    acts: list[FencedOp] = field(default_factory=list[FencedOp])
-    effects: list[Effect] = field(default_factory=list[Effect])
-    activated: list[ActivationStart] = field(default_factory=list[ActivationStart])
-    restored: list[tuple[str, int, int, int]] = field(
-        default_factory=list[tuple[str, int, int, int]]
-    )
+    turns: list[TurnRow] = field(default_factory=list)
+    acts: list[FencedOp] = field(default_factory=list)
+    effects: list[Effect] = field(default_factory=list)
+    activated: list[ActivationStart] = field(default_factory=list)
+    restored: list[tuple[str, int, int, int]] = field(default_factory=list)
     """(name, incarnation, epoch of the checkpoint, epoch under which it was restored)"""
     ids: count[int] = field(default_factory=lambda: count(1))
-    _numbers: dict[tuple[Source, str], int] = field(default_factory=dict[tuple[Source, str], int])
+    _numbers: dict[tuple[Source, str], int] = field(default_factory=dict)
 
     def number(self, source: Source, target: str) -> int:
         """The number of the next message of `source` to `target`."""

@@ -35,7 +35,7 @@ class IncarnationRow:
     reason: str = ""
     begun: bool = False
     """Whether its `on_start` completed."""
-    places: list[tuple[float, str, int]] = field(default_factory=list[tuple[float, str, int]])
+    places: list[tuple[float, str, int]] = field(default_factory=list)
     """(when, host, epoch)"""
 
 

@@ -40,7 +40,7 @@ class Work:
     takes_s: float
     submitted: float = math.inf
     acknowledged: float = math.inf
-    attempts: list[Attempt] = field(default_factory=list[Attempt])
+    attempts: list[Attempt] = field(default_factory=list)
     outcome: Outcome | None = None
 
     def count(self, result: str) -> int:
@@ -108,15 +108,15 @@ class History:
         uncounted: The samples without a leader that a wrong wall clock may hide from the cluster.
     """
 
-    work: dict[str, Work] = field(default_factory=dict[str, Work])
-    durations: dict[str, Duration] = field(default_factory=dict[str, Duration])
-    takes: list[Take] = field(default_factory=list[Take])
+    work: dict[str, Work] = field(default_factory=dict)
+    durations: dict[str, Duration] = field(default_factory=dict)
+    takes: list[Take] = field(default_factory=list)
     scheduled: float = math.inf
-    ticks: dict[str, float] = field(default_factory=dict[str, float])
-    outages: list[Outage] = field(default_factory=list[Outage])
-    clocks_ahead: dict[str, list[Outage]] = field(default_factory=dict[str, list[Outage]])
-    stable: list[float] = field(default_factory=list[float])
-    uncounted: list[float] = field(default_factory=list[float])
+    ticks: dict[str, float] = field(default_factory=dict)
+    outages: list[Outage] = field(default_factory=list)
+    clocks_ahead: dict[str, list[Outage]] = field(default_factory=dict)
+    stable: list[float] = field(default_factory=list)
+    uncounted: list[float] = field(default_factory=list)
 
     def stable_s(self, start: float, end: float) -> float:
         """Return for how long the cluster was stable between two times."""

@@ -53,13 +53,13 @@ class Effect:
 class History:
     """All operations in the order of their calls, and all effects in the order of the log."""
 
-    ops: list[Op] = field(default_factory=list[Op])
-    effects: dict[int, Effect] = field(default_factory=dict[int, Effect])
+    ops: list[Op] = field(default_factory=list)
+    effects: dict[int, Effect] = field(default_factory=dict)
     """By operation id."""
-    names: dict[tuple[int, int], Op] = field(default_factory=dict[tuple[int, int], Op])
+    names: dict[tuple[int, int], Op] = field(default_factory=dict)
     """The operation for each (session, sequence number)."""
 
-    written: dict[bytes, Op] = field(default_factory=dict[bytes, Op])
+    written: dict[bytes, Op] = field(default_factory=dict)
     """The operation that writes each encoded value."""
 
     def invoke(self, op: Op) -> Op:

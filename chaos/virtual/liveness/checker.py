@@ -53,8 +53,8 @@ class Checker:
     faulty: tuple[str, ...] = ()
     all_syncs_s: float = 0.0
     """The sync time if all disks are slow. No host then counts as faulty."""
-    calls: list[Call] = field(default_factory=list[Call])
-    leaders: list[str] = field(default_factory=list[str])
+    calls: list[Call] = field(default_factory=list)
+    leaders: list[str] = field(default_factory=list)
     """The leader when the fault began, and each later one."""
     activations: defaultdict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
     """The hosts on which each agent was activated. An agent is named after its first host."""

@@ -40,18 +40,18 @@ class Checker:
     scenario: Scenario
     capacity: float = 0.0
     """The calls per second that a closed loop completed."""
-    calls: list[Call] = field(default_factory=list[Call])
+    calls: list[Call] = field(default_factory=list)
     """The calls of the load. A call's number is its index."""
-    probes: list[Call] = field(default_factory=list[Call])
+    probes: list[Call] = field(default_factory=list)
     """The calls to the bystanders: another agent and another namespace."""
-    applied: list[int] = field(default_factory=list[int])
+    applied: list[int] = field(default_factory=list)
     """The numbers of the calls that took effect. For agents and topics, they are in order."""
-    activations: list[str] = field(default_factory=list[str])
+    activations: list[str] = field(default_factory=list)
     """The name of the agent of each activation."""
     backlog: float = 0.0
     """The most calls that one waiting line held."""
     tells_sent: int = 0
-    tells: dict[str, list[int]] = field(default_factory=dict[str, list[int]])
+    tells: dict[str, list[int]] = field(default_factory=dict)
     """The numbers of the tells that arrived by each route."""
 
     @property

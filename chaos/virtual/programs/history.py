@@ -100,7 +100,7 @@ class Wait:
 
     seconds: float
     durable: bool
-    begun_at: list[float] = field(default_factory=list[float])
+    begun_at: list[float] = field(default_factory=list)
     ended_at: float | None = None
     expired: bool = False
 
@@ -116,13 +116,13 @@ class Ending:
     error: str
     warning: str = ""
     not_undone: Sequence[str] = ()
-    listed: list[str] = field(default_factory=list[str])
+    listed: list[str] = field(default_factory=list)
     """The results that `watch()` lists."""
-    children: dict[str, str] = field(default_factory=dict[str, str])
+    children: dict[str, str] = field(default_factory=dict)
     """The status of each child run."""
-    written: list[str] = field(default_factory=list[str])
+    written: list[str] = field(default_factory=list)
     """What methods of the agent have committed to its state."""
-    undisturbed: list[str] = field(default_factory=list[str])
+    undisturbed: list[str] = field(default_factory=list)
     """The results of functions that returned on a host that still has the agent."""
 
 

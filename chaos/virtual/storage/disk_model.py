@@ -60,7 +60,7 @@ class DiskModel:
     fsync_lies: bool = False
     stalled_s: float = 0.0
     hung: bool = False
-    copies: dict[Path, DiskImage] = field(default_factory=dict[Path, DiskImage])
+    copies: dict[Path, DiskImage] = field(default_factory=dict)
     """What `copy_to` wrote."""
 
     def latency_s(self) -> float:

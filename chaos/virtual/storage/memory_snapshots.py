@@ -35,11 +35,9 @@ _COPY = Path("snapshot")
 class SnapshotDisk:
     """What survives a crash: complete and partial snapshots, and their state generations."""
 
-    complete: dict[str, tuple[Manifest, bytes]] = field(
-        default_factory=dict[str, tuple[Manifest, bytes]]
-    )
+    complete: dict[str, tuple[Manifest, bytes]] = field(default_factory=dict)
     partial: tuple[Manifest, bytearray] | None = None
-    generations: dict[str, DiskImage] = field(default_factory=dict[str, DiskImage])
+    generations: dict[str, DiskImage] = field(default_factory=dict)
     generation_count: int = 1
 
 

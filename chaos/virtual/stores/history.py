@@ -121,10 +121,10 @@ class Edit:
 class Calls:
     """All calls in the order in which they were made, and all updates by their dots."""
 
-    all: list[Call] = field(default_factory=list[Call])
-    events: list[tuple[Call, bool]] = field(default_factory=list[tuple[Call, bool]])
+    all: list[Call] = field(default_factory=list)
+    events: list[tuple[Call, bool]] = field(default_factory=list)
     """The starts (False) and ends (True) of all calls, in order."""
-    made: dict[Dot, Edit] = field(default_factory=dict[Dot, Edit])
+    made: dict[Dot, Edit] = field(default_factory=dict)
 
     def begin(self, call: Call) -> None:
         self.all.append(call)

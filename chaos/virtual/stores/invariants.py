@@ -34,14 +34,14 @@ from quorate.core.values import codec
 class ObservedState:
     """The last observed state of one host."""
 
-    applied: Vector = field(default_factory=dict[int, int])
-    checked: Vector = field(default_factory=dict[int, int])
+    applied: Vector = field(default_factory=dict)
+    checked: Vector = field(default_factory=dict)
     """How far each actor's applied updates have been checked against the keys' states."""
-    held: set[Dot] = field(default_factory=set[Dot])
+    held: set[Dot] = field(default_factory=set)
     """The acknowledged updates on its disk while it is down."""
-    began: Vector = field(default_factory=dict[int, int])
+    began: Vector = field(default_factory=dict)
     """The last sequence number of its current actor that it found on disk at startup."""
-    members: set[str] = field(default_factory=set[str])
+    members: set[str] = field(default_factory=set)
 
 
 class Oracle:

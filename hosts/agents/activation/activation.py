@@ -136,7 +136,7 @@ class Activation:
     cls: AgentClass
     spec: Spec
     status: Status = Status.STARTING
-    heard: dict[tuple[str, int], int] = field(default_factory=dict[tuple[str, int], int])
+    heard: dict[tuple[str, int], int] = field(default_factory=dict)
     """(host, process incarnation) -> the number of the last message accepted from it."""
     degraded: bool = False
     """Whether the agent continues, by its partition policy, on a host without a majority."""
@@ -158,9 +158,7 @@ class Activation:
     """Whether a failure of this activation is the agent's fault, and not the cluster's."""
     turn: Turn | None = None
     """The exclusive turn that runs now."""
-    shared_turns: dict[Turn, asyncio.Task[None]] = field(
-        default_factory=dict[Turn, asyncio.Task[None]]
-    )
+    shared_turns: dict[Turn, asyncio.Task[None]] = field(default_factory=dict)
     turns: int = 0
     shared_started: int = 0
     commits: int = 0

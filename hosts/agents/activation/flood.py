@@ -48,7 +48,7 @@ class FloodDetector:
     _reviewed_at: float = -math.inf
     _backlog_s: float = 0.0
     """The time that the waiting messages needed for their commits at the last review."""
-    _code_s: dict[str, tuple[float, ...]] = field(default_factory=dict[str, tuple[float, ...]])
+    _code_s: dict[str, tuple[float, ...]] = field(default_factory=dict)
     """The durations of each method's latest turns, without their commits."""
 
     def on_returned(self, method: str, code_s: float) -> None:

@@ -61,7 +61,7 @@ class TurnGate:
     """Whether no turn has been admitted in this round. Every round admits at least one."""
     _arrivals: int = 0
     _waiting: list[tuple[float, int, asyncio.Future[None], GatedAgent]] = field(
-        default_factory=list[tuple[float, int, asyncio.Future[None], GatedAgent]]
+        default_factory=list
     )
     """A heap of waiting tasks, by finish tag and then in arrival order."""
     _virtual_time: float = 0.0

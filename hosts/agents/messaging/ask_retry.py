@@ -230,7 +230,7 @@ class AskRetries:
     _ask: Ask
     _interceptor: Interceptor
     _release: Callable[[list[str]], None]
-    _calls: set[AskRetry] = field(default_factory=set[AskRetry])
+    _calls: set[AskRetry] = field(default_factory=set)
 
     def ask(self, target: str, method: str, args: Args, kwargs: Named, options: Named) -> AskRetry:
         """Send an ask for which `is_repeated` is true. Raises `UsageError`, `Stopped`."""

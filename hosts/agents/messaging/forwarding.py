@@ -20,7 +20,7 @@ class ForwardingEntry:
     former_epoch: int
     """The epoch under which it ran here."""
     until: float
-    origins: dict[str, int] = field(default_factory=dict[str, int])
+    origins: dict[str, int] = field(default_factory=dict)
     """Sending host -> the number of its last forwarded message."""
 
 

@@ -83,9 +83,9 @@ class PendingTell:
 class _Queue:
     """The tells from one sender to one agent: those that were sent come first."""
 
-    sent: deque[PendingTell] = field(default_factory=deque[PendingTell])
-    unsent: deque[PendingTell] = field(default_factory=deque[PendingTell])
-    last_numbers: dict[int, int] = field(default_factory=dict[int, int])
+    sent: deque[PendingTell] = field(default_factory=deque)
+    unsent: deque[PendingTell] = field(default_factory=deque)
+    last_numbers: dict[int, int] = field(default_factory=dict)
     """The rank of a priority -> the number of the last tell that had to wait with it."""
     is_retrying: bool = False
     """Whether its head has failed. Other messages may then pass the queue."""
@@ -108,7 +108,7 @@ class TellQueues:
     _on_ended: Callable[[PendingTell, QuorateError | None], Awaitable[None]]
     _spawn: Callable[[Coroutine[Any, Any, None]], object]
     _last_number: int
-    queues: dict[tuple[str, str], _Queue] = field(default_factory=dict[tuple[str, str], _Queue])
+    queues: dict[tuple[str, str], _Queue] = field(default_factory=dict)
     """(sender, target) -> the queue, while it is not empty."""
 
     def add(self, tell: PendingTell) -> None:

@@ -108,7 +108,7 @@ class Method:
     """The names that it had before, the most recent first."""
     kinds: tuple[str, ...] = ()
     """The current and former kinds of its class."""
-    taken_counts: set[int] = field(default_factory=set[int], compare=False)
+    taken_counts: set[int] = field(default_factory=set, compare=False)
     """Numbers of positional arguments that it is known to take, so that calls need no check."""
 
     @property
@@ -133,18 +133,18 @@ class AgentClass:
 
     kind: str
     cls: type[AgentHooks]
-    methods: dict[str, Method] = field(default_factory=dict[str, Method])
+    methods: dict[str, Method] = field(default_factory=dict)
     """By current and by former name; `Method.name` is the current one."""
-    terms: dict[str, Method] = field(default_factory=dict[str, Method])
+    terms: dict[str, Method] = field(default_factory=dict)
     """The methods that declare options (see `hooks.options`) or stream their results."""
     overrides: frozenset[str] = frozenset()
     """The hooks that the class overrides. Other hooks are not called."""
     former_kinds: tuple[str, ...] = ()
-    renamed: dict[str, str] = field(default_factory=dict[str, str])
+    renamed: dict[str, str] = field(default_factory=dict)
     """Former name -> current name, of private methods too."""
     limits_mailbox: bool = False
     """Whether the application has asked for the mailbox's limit, even with default values."""
-    lineage: list[str] = field(default_factory=list[str])
+    lineage: list[str] = field(default_factory=list)
     """The current and former kinds of the class and of its base classes."""
 
     @property

@@ -52,8 +52,8 @@ class AgentSettings:
     """The TTL of the host's lease. Other hosts can take over this long after a crash."""
     timeout_s: float = 5.0
     """The default timeout of calls."""
-    labels: dict[str, str] = field(default_factory=dict[str, str])
-    capacity: dict[str, float] = field(default_factory=dict[str, float])
+    labels: dict[str, str] = field(default_factory=dict)
+    capacity: dict[str, float] = field(default_factory=dict)
     """The resources that agents can reserve, by name. `memory_mb` and `cpu` are measured if
     omitted.
     """

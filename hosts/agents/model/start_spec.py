@@ -20,8 +20,8 @@ class Spec:
 
     version: int = 1
     """The class must have at least this version where the agent runs."""
-    args: dict[str, Any] = field(default_factory=dict[str, Any])
-    demand: dict[str, Any] = field(default_factory=dict[str, Any])
+    args: dict[str, Any] = field(default_factory=dict)
+    demand: dict[str, Any] = field(default_factory=dict)
     """Its placement requirements, in the format of `placement.requirements`."""
     partition: str = ""
     """Overrides the partition policy of the class, unless empty."""

@@ -96,7 +96,7 @@ class _Line:
     """The scheduled messages of one line."""
 
     sender: str = ""
-    queued: deque[Delivery] = field(default_factory=deque[Delivery])
+    queued: deque[Delivery] = field(default_factory=deque)
     window: int = WINDOW_TELLS_MAX
     """How many may be scheduled. It falls to 1 after a failure, and grows with each success."""
     over: str = ""

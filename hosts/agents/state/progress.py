@@ -88,7 +88,7 @@ class Progress:
     """The last turn whose local updates are in this host's replica."""
     initial_mark: TurnMark = NO_TURN
     """What `mark` was when the activation began."""
-    _stale_marker_keys: list[str] = field(default_factory=list[str])
+    _stale_marker_keys: list[str] = field(default_factory=list)
     """The markers of earlier epochs, which the first turn of this epoch deletes."""
     _cached_turn_key: tuple[int, str] = (0, "")
     """(epoch, the key of its marker)"""
@@ -105,7 +105,7 @@ class Progress:
     open_redo: tuple[StoredRedo, ...] = ()
     """The entries of the last redo record."""
     closed_redo: ClosedRedo = NO_CLOSED_REDO
-    redo_seqs: dict[tuple[int, int], int] = field(default_factory=dict[tuple[int, int], int])
+    redo_seqs: dict[tuple[int, int], int] = field(default_factory=dict)
     """(epoch, number) of a turn -> this host's update that contained its local part.
 
     `commit.py` drops the oldest entries.
@@ -129,7 +129,7 @@ class Progress:
 
     strong_views: dict[str, View] | None = None
     """The cache of `reads.py`. None while a commit may change the strong records."""
-    deleted: dict[str, DeletedValue] = field(default_factory=dict[str, DeletedValue])
+    deleted: dict[str, DeletedValue] = field(default_factory=dict)
     """The strong values that weaker deletes have hidden. `deleted_values.py` manages them."""
     is_writing: bool = False
     """Whether a local part is being applied right now. `local_commit.py` sets it too."""

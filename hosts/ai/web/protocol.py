@@ -91,7 +91,7 @@ class ChatPost:
     content: Content
     is_last: bool
     """Whether that message is the last one in the body."""
-    decisions: list[Decision] = field(default_factory=list[Decision])
+    decisions: list[Decision] = field(default_factory=list)
     action: Literal["ask", "ask or edit", "edit", "regenerate"] = "ask"
     """With "ask or edit", a known message with a new content is an edit if `shown` says so."""
     request_id: str = ""
@@ -100,7 +100,7 @@ class ChatPost:
     """The message to regenerate, if the browser names it."""
     names_target: bool = True
     """False if a request to regenerate only means the last answer that its page shows."""
-    shown: list[Json] = field(default_factory=list[Json])
+    shown: list[Json] = field(default_factory=list)
     """The browser's messages up to the question. They go back to it, and never to the model."""
     last_seen_id: str = ""
     """The last message that the page showed before this action, if the browser names it."""

@@ -38,10 +38,10 @@ class Report:
     """The result of a check."""
 
     passed: int = 0
-    suspended: list[Finding] = field(default_factory=list[Finding])
-    not_checked: list[Finding] = field(default_factory=list[Finding])
-    warnings: list[Finding] = field(default_factory=list[Finding])
-    notes: list[str] = field(default_factory=list[str])
+    suspended: list[Finding] = field(default_factory=list)
+    not_checked: list[Finding] = field(default_factory=list)
+    warnings: list[Finding] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
 
 
 class _NotChecked(Exception):
